@@ -39,7 +39,7 @@ Cut = Literal["both", "in", "out"]
 
 _BATCH_BYTES = 1 << 20  # bytes read in one wake-up before the core processes them
 _BATCH_READS = 512
-_ROUNDS = 4  # polls of all sockets per wake-up, to include datagrams that have since arrived on other links
+_ROUNDS = 5  # polls of all sockets per wake-up, to include datagrams that have since arrived on other links
 _TROUBLES_MAX = 1024  # maximum number of pending reports
 _RETRY = 1.0  # seconds between attempts to bind a missing address
 _SEGMENT = struct.Struct("=i")
@@ -258,10 +258,13 @@ class UdpSockets:
     # ---- receiving
 
     def _on_ready(self) -> None:
-        """Read all ready sockets and pass on their datagrams in one batch."""
+        """Read all ready sockets and pass on their datagrams in one batch.
+
+        The first round reads each socket only once. Usually that is all, and a poll finds this out faster than a read.
+        """
         batch: list[Datagram] = []
         budget = [_BATCH_BYTES, _BATCH_READS]
-        for _ in range(_ROUNDS):
+        for round_number in range(_ROUNDS):
             ready = self._epoll.poll(0)
             if not ready:
                 break
@@ -275,8 +278,8 @@ class UdpSockets:
                     entry.out.on_writable()
                     self._watch_for_room(entry)
                 if what & select.EPOLLIN:
-                    self._drain(entry, entry.sock, batch, budget)
-            if len(self._by_fd) == 1 or budget[0] <= 0 or budget[1] <= 0:
+                    self._drain(entry, entry.sock, batch, budget, once=not round_number)
+            if (round_number and len(self._by_fd) == 1) or budget[0] <= 0 or budget[1] <= 0:
                 break
         if batch:
             self.stats.datagrams += len(batch)
@@ -291,7 +294,7 @@ class UdpSockets:
         sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)  # clears an error that would keep waking the loop
         return True
 
-    def _drain(self, entry: _Link, sock: socket.socket, batch: list[Datagram], budget: list[int]) -> None:
+    def _drain(self, entry: _Link, sock: socket.socket, batch: list[Datagram], budget: list[int], once: bool) -> None:
         link, view, cuts = entry.link, self._view, self._cuts_in
         control: list[tuple[int, int, bytes]] = []
         while budget[0] > 0 and budget[1] > 0:
@@ -317,6 +320,8 @@ class UdpSockets:
                 batch.append((link, address, bytes(view[:size])))
             else:
                 batch += [(link, address, bytes(view[at : min(at + segment, size)])) for at in range(0, size, segment)]
+            if once:
+                return
 
 
 def _segment_size(control: list[tuple[int, int, bytes]]) -> int:
