@@ -4,9 +4,11 @@ The token circulates while any member has something to send, and for another LIN
 each other's messages. Otherwise, it rests at the last sender, which can multicast new messages immediately.
 
 A rest ends after QUIET seconds without new messages, when another member requests the token (a *want*), when half of
-the window is used, or after at most `hold` seconds. Rests are short while any message is not stable or any claim lags,
-but they grow longer if rotations bring nothing new. On an idle ring, each rest lasts `hold` seconds, followed by one
-round of the token, which renews the quorum leases.
+the window is used, or after at most `hold` seconds. Messages that all members have reported no longer count towards the
+window, so a single sender of large messages rarely has to wait for a round of the token.
+
+Rests are short while any message is not stable or any claim lags, but they grow longer if rotations bring nothing new.
+On an idle ring, each rest lasts `hold` seconds, followed by one round of the token, which renews the quorum leases.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from transport.core import earliest
 from transport.events import Beat, Progress
 from transport.ids import NodeId
 from transport.totem.context import Installed, RingContext
-from transport.totem.messages import ENCAPSULATED, SAFE, ProgressReport, Token, Want
+from transport.totem.messages import CUT, ENCAPSULATED, SAFE, ProgressReport, Token, Want
 from transport.totem.recovery import deliver_next
 from transport.totem.stats import Send
 
@@ -27,6 +29,7 @@ QUIET_MAX = 0.010  # upper limit of that time, which is extended for members tha
 SHARE_DELAY = 0.020  # longest rest while other members lack information, even with new messages
 NEWS_DELAY = 0.0005  # longest rest if others may be waiting; not 0, because reports often arrive together
 REPORT_DELAY = 0.004  # seconds after a multicast before a member reports its aru, if no token arrives
+REST_WINDOWS = 2  # windows of stable messages after which a rest ends, because only the token lets others release them
 WANT_INTERVAL = 0.005  # seconds before a want is repeated; doubles each time
 BEAT_SPACING = 0.010
 LAG_WARNING = 2048  # messages; a member that lags by this many for LAG_TIME is logged
@@ -40,6 +43,7 @@ class Operational:
 
     __slots__ = (
         "_beat_at",
+        "_busy",
         "_ctx",
         "_first_rest_seq",
         "_lag_logged",
@@ -58,6 +62,8 @@ class Operational:
         "_sending_interval",
         "_sent_at",
         "_share_upto",
+        "_stable_bytes",
+        "_unreported_bytes",
         "_want_at",
         "_want_interval",
         "_want_seq",
@@ -72,11 +78,14 @@ class Operational:
         self._first_rest_seq = ring.token_seq + 2 * len(ring.members)  # by then, all members have installed the ring
         self._others_at = now  # when this node last noticed that others had sent messages
         self._others_until = now  # the token does not rest before this time
+        self._busy = False  # messages were waiting when the token left, so it is unlikely to rest
         self._quiet = QUIET
         self._sending_interval = 0.0  # estimated seconds between this node's messages; 0 if they are far apart
         self._sent_at = now
         self._rest_until = self._rest_latest = self._rest_end = 0.0
         self._share_upto = 0  # the rest ends at `_rest_latest` unless everything up to this seq is stable
+        self._stable_bytes = 0  # sent during this rest, and reported by all members
+        self._unreported_bytes = 0  # received since this member's last visit or report
         self._last_forwarded: tuple[int, list[int], list[int | None]] = (0, [], [])
         self._want_seq = -_FAR  # the highest token_seq received in a want
         self._want_at: float | None = None
@@ -94,9 +103,15 @@ class Operational:
 
     # Input
 
-    def on_mcast(self, flags: int, now: float) -> None:
-        """Schedule a progress report after a new multicast, in case the token does not arrive soon."""
-        if self._report_at is None and not flags & ENCAPSULATED:
+    def on_mcast(self, flags: int, size: int, now: float) -> None:
+        """Schedule a progress report after a new multicast of `size` bytes, in case the token does not arrive soon.
+
+        The sender needs the report at once if the multicast is safe, or if it has used half of its visit.
+        """
+        self._unreported_bytes += size
+        if 2 * self._unreported_bytes >= self.ring.config.max_visit_bytes and not (flags & CUT or self._busy):
+            self._report_at = now
+        elif self._report_at is None and not flags & ENCAPSULATED:
             delay = 0.0 if flags & SAFE else REPORT_DELAY
             self._report_at = max(now + delay, self._expected_return())
         elif flags & SAFE and self._report_at is not None:
@@ -118,6 +133,9 @@ class Operational:
         token = ring.held
         if token is None:
             return
+        if ring.window.bytes < ring.visit_bytes:  # the window has released what all members have
+            self._stable_bytes += ring.visit_bytes - ring.window.bytes
+            ring.visit_bytes = ring.window.bytes
         news = self._has_news()
         if ring.stable >= self._share_upto and not news:
             self._rest_latest, self._share_upto = min(now + SHARE_DELAY, self._rest_end), ring.seq
@@ -185,6 +203,7 @@ class Operational:
         assert token is not None
         self._want_at = self._report_at = None
         self._want_interval = WANT_INTERVAL
+        self._stable_bytes = self._unreported_bytes = 0
         self._reported = (ring.window.aru, ring.my_claim)
         if backlog.waiting:
             ring.multicast(backlog)
@@ -248,17 +267,27 @@ class Operational:
             if not ring.others:
                 self._finish_alone()
                 return
-            ring.flush()
             self._note_sent(now)
             if now + SHARE_DELAY < self._rest_latest:
                 self._rest_latest, self._share_upto = now + SHARE_DELAY, ring.seq
             self._quiet = self._quiet_time()
             self._rest_until = min(now + self._quiet, self._rest_latest)
-            if backlog or 2 * ring.visit_bytes >= ring.config.window_bytes:
+            if backlog or self._is_last_of_rest(now):
                 self._forward(now)
                 return
         if ring.others and (now >= self.forward_early_at or self._is_wanted(token)):
             self._forward(now)
+        elif ring.fresh:
+            ring.flush()
+
+    def _is_last_of_rest(self, now: float) -> bool:
+        """Return True if the token should leave with the messages just ordered. It may then be back for the next."""
+        window = self.ring.config.window_bytes
+        return (
+            2 * self.ring.visit_bytes >= window
+            or self._stable_bytes >= REST_WINDOWS * window
+            or now + self._sending_interval >= self._rest_latest
+        )
 
     @property
     def forward_early_at(self) -> float:
@@ -280,6 +309,7 @@ class Operational:
 
     def _forward(self, now: float) -> None:
         ring = self.ring
+        self._busy = bool(self._ctx.backlog.waiting or ring.others_backlog)
         ring.forward_token(self._ctx.backlog.waiting, now)
         self._last_forwarded = (ring.seq, ring.arus[:], ring.claims[:])
         self._log_lag(now)
@@ -337,6 +367,7 @@ class Operational:
 
     def _send_report(self) -> None:
         self._report_at = None
+        self._unreported_bytes = 0
         ring = self.ring
         values = (ring.window.aru, ring.my_claim)
         holder = ring.last_sender()

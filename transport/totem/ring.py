@@ -476,7 +476,7 @@ class Ring:
         self.held = None
         fresh, others, out = self.fresh, self.others, self._out
         after = 0
-        datagrams = len(fresh) + self.visit_bytes // self.frame_budget  # a large multicast needs several datagrams
+        datagrams = len(fresh) + sum(map(len, fresh)) // self.frame_budget  # a large multicast needs several datagrams
         if self.accelerate and datagrams * len(others) >= ACCELERATE_FROM:
             after = min(len(fresh), ACCELERATED_WINDOW)
         token.accelerated = max(0, token.accelerated - self._accelerated) + (after > 0)

@@ -351,7 +351,7 @@ class Srp:
         if isinstance(phase, Operational):
             if wire_ring == phase.ring.wire_id:
                 if phase.ring.receive_mcast(seq, frame):
-                    phase.on_mcast(flags, now)
+                    phase.on_mcast(flags, len(frame), now)
                 return
         elif isinstance(phase, Recovery):
             if wire_ring == phase.ring.wire_id:

@@ -17,7 +17,7 @@ from transport.errors import QueueFull, Refused, TooLarge
 from transport.events import Beat, Delivery, Progress
 from transport.ids import RingId
 from transport.totem.messages import MCAST, TOKEN, Token, pack_mcast, pack_ring
-from transport.totem.operational import SHARE_DELAY
+from transport.totem.operational import REST_WINDOWS, SHARE_DELAY
 from transport.totem.ring import Ring
 from transport.totem.stats import Stats
 
@@ -102,6 +102,46 @@ def test_multicasts_with_many_copies_are_sent_behind_the_token(nodes: int, size:
             net.send(node, size)
         net.run(0.001)
     assert all(node.srp.stats.accelerated for node in net.alive())
+
+
+def large_messages_at_once(net: Net, count: int) -> list[bool]:
+    """Send large messages from node 2, one at a time. Return for each whether its sender delivered it at once."""
+    at, at_once = arrivals(net), []
+    for _ in range(count):
+        payload = net.send(2, 200_000)
+        at_once.append((2, payload) in at)
+        while not all((node, payload) in at for node in net.ids):
+            net.run(HOP)
+        net.run(3 * HOP)
+    return at_once
+
+
+def test_reported_messages_make_room_for_more_in_the_same_rest() -> None:
+    """A visit has room for only one of these messages, but the sender need not wait for a round of the token."""
+    net = ring_of(3)
+    rest_token_at(net, 2)
+    assert all(large_messages_at_once(net, 10))
+    check(net.traces)
+
+
+def test_a_sender_of_large_messages_lets_the_others_release_them() -> None:
+    """The token still makes a round after REST_WINDOWS, although the holder knows that all members have everything."""
+    net = ring_of(3)
+    rest_token_at(net, 2)
+    stats, config = net.nodes[1].srp.stats, net.config
+    before, start = stats.tokens, net.now
+    large_messages_at_once(net, 3 * REST_WINDOWS * config.window_bytes // 200_000)
+    assert net.now - start < config.hold
+    assert stats.tokens - before >= 2
+
+
+def test_large_messages_arrive_if_all_reports_are_lost() -> None:
+    """The sender then waits for the token, as it does for members of an earlier version."""
+    net = ring_of(3)
+    rest_token_at(net, 2)
+    net.drop = lambda a, b, kind, frame: kind == "progress"
+    assert not all(large_messages_at_once(net, 10))
+    check(net.traces)
 
 
 def test_a_lost_message_is_resent_although_others_follow_it() -> None:
