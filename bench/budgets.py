@@ -13,7 +13,7 @@ from typing import Any
 from bench.stats import Spread
 from bench.summary import OURS, FigureKey, Figures, Row, figures, ratio
 
-ALL, LAST = "in all daemons", "in the last of three"
+ALL, OWN, LAST = "in all daemons", "in the sender", "in the last of three"
 """The places where a delivery is measured."""
 
 
@@ -92,6 +92,15 @@ def _latency(work: str, case: str, limit: float) -> list[Budget]:
     ]
 
 
+def _libcpg(size: str) -> list[Budget]:
+    case = f"{size}, one at a time"
+    return [
+        Budget(f"{size} through libcpg, {place}, {of}", FigureKey("libcpg", case, place, of, "us"), 1.0, "corosync")
+        for place in (OWN, LAST)
+        for of in ("p50", "p99")
+    ]
+
+
 def _throughput(size: str, limit: float) -> Budget:
     what = FigureKey("throughput", size, "delivered", "value", "messages/s")
     return Budget(f"throughput {size}", what, limit, "corosync")
@@ -124,12 +133,7 @@ def _mounted(work: str, case: str, measure: str, unit: str, limit: float) -> Bud
 BUDGETS: Sequence[Budget] = (
     *_latency("delivery of 64 B, one at a time", "64 B, one at a time", 0.5),
     *_latency("delivery of 64 B, one every 20 ms", "64 B, one every 20 ms", 0.4),
-    Budget(
-        "64 B through libcpg, at the last of three, p50",
-        FigureKey("libcpg", "64 B, one at a time", LAST, "p50", "us"),
-        1.0,
-        "corosync",
-    ),
+    *(budget for size in ("64 B", "1 kB", "16 kB", "200 kB") for budget in _libcpg(size)),
     _throughput("64 B", 1.0),
     _throughput("1600 B", 2.0),
     _throughput("8000 B", 3.0),
