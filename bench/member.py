@@ -94,7 +94,7 @@ class Agent:
         def mcast(now: float) -> None:
             for payload in payloads:
                 self._node.groups.multicast(GROUP, self._pid, payload)
-            self._node.pump(now)
+            self._node.send_group_messages(False, now)
 
         self._driver.call_core(mcast)
 

@@ -12,6 +12,7 @@ CORES = (
     "clusterd/node/*.py",
     "clusterd/reconfig/*.py",
     "clusterd/compat/ipc/connection.py",
+    "clusterd/compat/ipc/messages.py",
     "clusterd/compat/ipc/rings.py",
     "clusterd/compat/corosync/cpg*.py",
 )

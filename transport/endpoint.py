@@ -139,8 +139,15 @@ class Endpoint:
         The ring processes a token only when the ring is polled, after all of these datagrams. A token shows which
         messages were sent before it, but can overtake them on another socket.
         """
+        if self.running:
+            self.open_datagrams(datagrams, now)
+            self._pump(now)
+
+    def open_datagrams(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None:
+        """Pass datagrams to the parts they are meant for. Unlike `receive`, leave their effects to the next poll."""
         if not self.running:
             return
+        self._idle = False
         links, security, reassembler = self.links, self.security, self._reassembler
         for link, source, data in datagrams:
             opened = security.open(data, link, source, now)
@@ -160,7 +167,6 @@ class Endpoint:
                 self.events.append(PeerMessage(sender, payload[1:]))
             else:
                 links.receive(sender, link, source, payload, len(data), now)
-        self._pump(now)
 
     def _on_probe(self, link: LinkId, source: Address, data: bytes, now: float) -> None:
         """Report a network measurement datagram. So far, only its first byte has been checked."""
@@ -197,6 +203,12 @@ class Endpoint:
     def submit(self, payload: bytes, safe: bool = False) -> None:
         """Multicast a message to all members, this node included. Raises QueueFull, TooLarge or Refused."""
         self.srp.submit(payload, safe)
+        self._idle = False
+
+    def order_waiting(self, now: float) -> None:
+        """Order and deliver the submitted messages if the token rests here. `poll_transmit` seals and sends them."""
+        self.srp.advance(now)
+        self._forward_ring_events()
         self._idle = False
 
     def send_to_peer(self, peer: NodeId, payload: bytes, now: float) -> None:

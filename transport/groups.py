@@ -118,7 +118,7 @@ class Groups(Service):
             del self._local[group]
         self._queue_message(_LEAVE, group, pid, bytes([reason]))
 
-    def multicast(self, group: bytes, pid: int, payload: bytes, fragment: bool = False) -> None:
+    def multicast(self, group: bytes, pid: int, payload: bytes | memoryview, fragment: bool = False) -> None:
         """Send a message to all members of `group`, the sender included. Raises BadArgument or TooLarge."""
         self.check_member(group, pid)
         if len(payload) > MAX_MESSAGE:
@@ -150,10 +150,14 @@ class Groups(Service):
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
         """Handle a message on the process group channel at its place in the total order."""
+        self.receive_from(sender, payload, 0)
+
+    def receive_from(self, sender: NodeId, data: bytes, offset: int) -> None:
+        """Like `receive`, for the message that begins at `offset`. This saves a copy of it."""
         if self._stayed is not None and sender not in self._stayed:
             return  # the sender is new here, and none of its processes are members until the barrier passes
         try:
-            kind, group, pid, body = _decode(payload)
+            kind, group, pid, body = _decode(data, offset)
         except WireError:
             self.malformed += 1
             return
@@ -230,8 +234,8 @@ class Groups(Service):
         if concerned:
             self.events.append(GroupChange(group, after, tuple(sorted(joined.items())), tuple(sorted(left.items()))))
 
-    def _queue_message(self, kind: int, group: bytes, pid: int, body: bytes) -> None:
-        self.events.append(Multicast(_HEAD.pack(_VERSION, kind, pid, len(group)) + group + body))
+    def _queue_message(self, kind: int, group: bytes, pid: int, body: bytes | memoryview) -> None:
+        self.events.append(Multicast(_HEAD.pack(_VERSION, kind, pid, len(group)) + group, tail=body))
 
 
 def _check_name(group: bytes) -> None:
@@ -239,17 +243,18 @@ def _check_name(group: bytes) -> None:
         raise BadArgument(f"a group name must be 1 to {MAX_NAME} bytes long; this one has {len(group)}")
 
 
-def _decode(payload: bytes) -> tuple[int, bytes, int, bytes]:
+def _decode(data: bytes, offset: int) -> tuple[int, bytes, int, bytes]:
     """Return (kind, group, pid, body). Uses a single struct for speed. Raises WireError."""
-    if len(payload) < _HEAD.size:
-        raise WireError(f"group message too short: {len(payload)} bytes (minimum {_HEAD.size})")
-    version, kind, pid, length = _HEAD.unpack_from(payload)
+    name = offset + _HEAD.size
+    if len(data) < name:
+        raise WireError(f"group message too short: {len(data) - offset} bytes (minimum {_HEAD.size})")
+    version, kind, pid, length = _HEAD.unpack_from(data, offset)
     if version != _VERSION or not _JOIN <= kind <= _FRAGMENT:
         raise WireError(f"unsupported group message: version {version}, kind {kind}")
-    start = _HEAD.size + length
-    if length > MAX_NAME or start > len(payload):
-        raise WireError(f"invalid group name length {length} in a message of {len(payload)} bytes")
-    return kind, payload[_HEAD.size : start], pid, payload[start:]
+    start = name + length
+    if length > MAX_NAME or start > len(data):
+        raise WireError(f"invalid group name length {length} in a message of {len(data) - offset} bytes")
+    return kind, data[name:start], pid, data[start:]
 
 
 def _decode_state(blob: bytes) -> list[tuple[bytes, int]]:

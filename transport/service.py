@@ -33,10 +33,12 @@ class Multicast:
     """A message to all members, in total order.
 
     safe: True if it must not be delivered until every member has received it.
+    tail: the rest of the message, after `payload`. This saves a copy of a large message.
     """
 
     payload: bytes
     safe: bool = False
+    tail: bytes | memoryview = b""
 
 
 class Service:

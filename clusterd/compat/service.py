@@ -34,6 +34,11 @@ class Client(Protocol):
     name: str
     """The program's name for people, for example `pacemakerd`."""
 
+    @property
+    def has_more_requests(self) -> bool:
+        """True if the program has already sent requests after the current one."""
+        ...
+
     def respond(self, message: bytes) -> None:
         """Send the response to the oldest request that has not been answered.
 
@@ -42,8 +47,11 @@ class Client(Protocol):
         """
         ...
 
-    def send_event(self, message: bytes) -> None:
-        """Send an event. Events are queued in a limited buffer. If it overflows, the program is disconnected."""
+    def send_event(self, message: bytes, payload: bytes = b"") -> None:
+        """Send an event, which continues with `payload`.
+
+        Events are queued in a limited buffer. If it overflows, the program is disconnected.
+        """
         ...
 
     def resume(self) -> None:

@@ -252,7 +252,7 @@ class Daemon:
             authority=self._authority,
         )
         await self._server.start()
-        self._programs_server = IpcServer(loop, options.socket, self.programs, self._log)
+        self._programs_server = IpcServer(loop, options.socket, self.programs, self._driver.after_events, self._log)
         self._programs_server.start()
         loop.add_signal_handler(signal.SIGHUP, self._on_hangup)
 
@@ -371,13 +371,14 @@ class Daemon:
     # -- events of the node ----------------------------------------------------------------------------------
 
     def _on_event(self, event: NodeEvent) -> None:
-        self._handle_event(event)
-        self.programs.on_event(event)
+        if isinstance(event, GroupMessage):  # the most frequent event: up to hundreds of thousands per second
+            self.backend.processes.on_message(event)
+        else:
+            self._handle_event(event)
+            self.programs.on_event(event)
 
     def _handle_event(self, event: NodeEvent) -> None:
         match event:
-            case GroupMessage():  # the most frequent event: up to tens of thousands per second
-                self.backend.processes.on_message(event)
             case AppendLog() | MarkCommit() | TruncateTail() | ReplaceStore() | Checkpoint():
                 self._on_request(event)
             case Outcome():

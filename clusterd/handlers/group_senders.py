@@ -50,8 +50,6 @@ class GroupSenders:
         self._turn_due = False
         self._had_room = False  # at the start of this turn
         self._room = 0  # bytes that may still be passed to the ring in this turn
-        self._direct = 0  # direct messages in this turn
-        self._burst = False  # the last turn had more than one
 
     async def send_group(self, group: bytes, pid: int, messages: list[bytes], timeout: float) -> Sent:
         """Send messages to all members of `group`, including the sender.
@@ -90,26 +88,29 @@ class GroupSenders:
         return {"sent": len(messages)}
 
     def send_directly(
-        self, group: bytes, pid: int, payload: bytes, fragment: bool = False
+        self, group: bytes, pid: int, payload: bytes | memoryview, fragment: bool = False, more: bool = False
     ) -> asyncio.Future[None] | None:
         """Send one message, and return None if the ring has accepted it.
 
         Otherwise, the message waits for its turn, and the returned future is done when the ring has accepted it, or
         fails with Refused. Until then, the caller must not send another message. If it cancels the future, the message
         is dropped. Raises Refused.
+
+        more: True if the sender has further requests. Otherwise, it may be waiting for this message.
         """
         self._context.require_staying()
+        if not (more or self._turn_due or self._requests) and self._node.group_room():
+            self._node.groups.multicast(group, pid, payload, fragment)
+            self._driver.call_core(self._node.send_group_messages, True)
+            return None
         self._start_turn()
         if self._requests or self._room <= 0:
-            request = _Request(group, pid, [payload], self._loop.create_future(), fragment)
+            request = _Request(group, pid, [bytes(payload)], self._loop.create_future(), fragment)
             self._requests.append(request)
             request.done.add_done_callback(lambda _: self._drop_if_cancelled(request))
             return request.done
         self._node.groups.multicast(group, pid, payload, fragment)
         self._room -= len(payload) + MESSAGE_COST
-        self._direct += 1
-        if self._direct == 1 and not self._burst:  # its sender may be waiting for it
-            self._driver.call_core(self._node.pump)
         return None
 
     def _drop_if_cancelled(self, request: _Request) -> None:
@@ -139,10 +140,7 @@ class GroupSenders:
     def _take_turn(self) -> None:
         self._turn_due = False
         had_room = self._had_room
-        is_passed_on = self._direct == 1 and not self._burst
-        self._burst, self._direct = self._direct > 1, 0
-        if self._requests or not is_passed_on:
-            self._driver.call_core(self._send_turn)
+        self._driver.call_core(self._send_turn)
         if self._requests and had_room:  # otherwise, `on_room` is called
             self._start_turn()
 
@@ -163,7 +161,7 @@ class GroupSenders:
             request.sent += 1
             if request.sent == len(request.messages):
                 _finish(requests.popleft(), None)
-        self._node.pump(now)
+        self._node.send_group_messages(False, now)
 
 
 def _finish(request: _Request, error: Exception | None) -> None:

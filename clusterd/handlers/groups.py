@@ -56,6 +56,10 @@ class _Group:
     messages: list[tuple[int, int, bytes]] = field(default_factory=list)
     size: int = 0
 
+    def push_messages(self) -> None:
+        if self.messages:
+            self.push_event(None)
+
     def push_event(self, change: ChangeShape | None) -> None:
         event: GroupEvent = {"messages": self.messages, "change": change}
         self.messages, self.size = [], 0
@@ -68,12 +72,10 @@ class ProcessGroups:
 
     def __init__(self, context: HandlerContext) -> None:
         self._context = context
-        self._loop = context.loop
         self._node = context.node
         self._driver = context.driver
         self._groups: dict[bytes, _Group] = {}
         self._joining = 0  # pending joins in all groups
-        self._groups_to_push: list[_Group] = []  # groups with messages to push
 
     # -- members ---------------------------------------------------------------------------------------------
 
@@ -135,22 +137,13 @@ class ProcessGroups:
             member.on_message(event)
         if not found.inside or event.fragment:
             return
-        if not found.messages:
-            if not self._groups_to_push:
-                self._loop.call_soon(self._push_messages)
-            self._groups_to_push.append(found)
-        payload = event.payload
+        payload, is_first = event.payload, not found.messages
         found.messages.append((*event.sender, payload))
         found.size += len(payload) + MESSAGE_COST
         if found.size >= EVENT_BYTES:
             found.push_event(None)
-
-    def _push_messages(self) -> None:
-        """Push the messages that the ring has delivered during this wake-up."""
-        groups, self._groups_to_push = self._groups_to_push, []
-        for found in groups:
-            if found.messages:
-                found.push_event(None)
+        elif is_first:
+            self._driver.after_events(found.push_messages)
 
     def on_change(self, event: GroupChange) -> None:
         found = self._groups.get(event.group)

@@ -23,8 +23,9 @@ class Outbox:
         self.waiting: deque[tuple[bytes, bool]] = deque()
         """Messages that the ring had no room for, with their `safe` flags."""
 
-    def send(self, channel: int, payload: bytes, safe: bool = False) -> None:
-        self.waiting.append((bytes((channel,)) + payload, safe))
+    def send(self, channel: int, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
+        """Queue a message, and submit it if the ring has room. safe, tail: see `Multicast`."""
+        self.waiting.append((b"".join((bytes((channel,)), payload, tail)), safe))
         self.retry()
 
     def retry(self) -> bool:

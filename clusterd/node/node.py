@@ -51,6 +51,7 @@ from transport.sync import SyncBarrier, Synchronized
 from transport.witness import RecoveryClaim
 
 _HANDOVER = bytes((HANDOVER,))
+_GROUPS = bytes((GROUPS,))
 DISK_PATIENCE = 2.0
 """Seconds after which a starting node that is still waiting for its disk logs a warning."""
 
@@ -117,6 +118,10 @@ class Node:
         self.left = False
         """True once the leave notice has been sent and the process may exit."""
         self.unknown_channel = 0
+        self.events_first = False
+        """True if the only waiting event is a message for which its local sender waits. It can be reported at once,
+        while sealing and sending it to the other nodes takes much longer."""
+        self._awaited = False  # a local sender waits for its message, which has not been delivered yet
         self._log = context.log
         self._leave: RingLeave | None = None
         self._due: float | None = None  # next timeout of all parts except the endpoint, if `_due_known`
@@ -137,16 +142,33 @@ class Node:
     def receive(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None:
         """Handle all datagrams that have arrived."""
         self._check_lease(now)
-        self.endpoint.receive(datagrams, now)
+        if self._awaited:
+            self.endpoint.open_datagrams(datagrams, now)
+            self.endpoint.order_waiting(now)
+        else:
+            self.endpoint.receive(datagrams, now)
         self._continue(now)
 
     def _continue(self, now: float) -> None:
-        """Continue after an input that only the endpoint has handled. Skip `_pump` if only the links are affected."""
-        events, votequorum = self.endpoint.events, self.votequorum
-        # Most pongs cause only a Beat. While this node is quorate, a Beat only extends the lease.
-        while events and votequorum.reported_quorate and isinstance(beat := events[0], Beat):
-            events.popleft()
-            self._beat(beat, now)
+        """Continue after an input that only the endpoint has handled. Skip `_pump` if no other part is affected.
+
+        The two most frequent events affect no other part: a message of a process group, and a Beat while this node is
+        quorate, which only extends the lease.
+        """
+        endpoint = self.endpoint
+        events = endpoint.events
+        while events:
+            event = events[0]
+            if isinstance(event, Delivery) and self.sync.done and event.payload.startswith(_GROUPS):
+                endpoint.next_event()
+                self._deliver(event, now)
+                if self._awaited and event.sender == self.me:
+                    self._awaited, self.events_first = False, len(self._events) == 1
+            elif isinstance(event, Beat) and self.votequorum.reported_quorate:
+                events.popleft()
+                self._beat(event, now)
+            else:
+                break
         waiting = self._outbox.waiting or self._room_wanted or self.node_status.has_output
         if events or waiting or self._lapsed or self._leave is not None:
             self._pump(now)
@@ -332,6 +354,18 @@ class Node:
         self._check_lease(now)
         self._pump(now)
 
+    def send_group_messages(self, awaited: bool, now: float) -> None:
+        """Submit the messages that were passed to `groups`.
+
+        awaited: True if it is a single message, for which its sender may be waiting (see `events_first`).
+        """
+        self._check_lease(now)
+        self._drain(GROUPS, now)
+        self._awaited = awaited
+        if awaited:
+            self.endpoint.order_waiting(now)
+        self._continue(now)
+
     def group_room(self) -> int:
         """Return how many bytes local group members may send now. If the result is 0, a GroupRoom event follows later.
 
@@ -347,12 +381,13 @@ class Node:
     # -- output ----------------------------------------------------------------------------------------------
 
     def poll_transmit(self, now: float) -> Transmit | None:
+        self.events_first = False
         endpoint = self.endpoint
         out = endpoint.out.popleft() if endpoint.out else endpoint.poll_transmit(now)
         while out is None and endpoint.events:
             # A message sent while this node holds the token is ordered at once, so deliver it now, not with the next
             # packet. Repeat this for messages sent in response, because a node alone in its ring sends no packets.
-            self._pump(now)
+            self._continue(now)
             out = endpoint.poll_transmit(now)
         return out
 
@@ -452,7 +487,7 @@ class Node:
         while (event := service.next_event()) is not None:
             moved = True
             if isinstance(event, Multicast):
-                self._outbox.send(channel, event.payload, event.safe)
+                self._outbox.send(channel, event.payload, event.safe, event.tail)
             elif reaction := self._reactions.get(type(event)):
                 reaction(event, now)
             else:
@@ -604,8 +639,12 @@ class Node:
 
     def _deliver(self, delivery: Delivery, now: float) -> None:
         """Pass a message to its service, and report the resulting events before the next message."""
-        channel = delivery.payload[0]
-        self.services[channel].receive(delivery.sender, delivery.payload[1:], now)
+        payload = delivery.payload
+        channel = payload[0]
+        if channel == GROUPS:
+            self.groups.receive_from(delivery.sender, payload, 1)
+        else:
+            self.services[channel].receive(delivery.sender, payload[1:], now)
         self._drain(channel, now)
 
     def _on_synchronized(self, done: Synchronized, now: float) -> None:

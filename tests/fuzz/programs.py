@@ -48,7 +48,7 @@ def rings(data: bytes) -> None:
             assert all(16 <= len(message) <= MAX_MESSAGE for message in taken)
         os.pwrite(header, struct.pack("=I", draw.number((0, size // 4)) & 0xFFFFFFFF), 4)
         with contextlib.suppress(OSError):
-            messages = [b"y" * draw.below(MAX_MESSAGE + 1) for _ in range(draw.below(100))]
+            messages = [(b"", b"y" * draw.below(MAX_MESSAGE + 1)) for _ in range(draw.below(100))]
             assert 0 <= output.write(messages) <= len(messages)
         assert os.fstat(content).st_size <= size
         assert os.fstat(header).st_size <= max(HEADER_SIZE, FLOW_CONTROL_AT + 4)

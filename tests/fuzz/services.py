@@ -199,7 +199,7 @@ def node_status(data: bytes) -> None:
         core.advance(now)
         while (event := core.next_event()) is not None:
             if isinstance(event, Multicast):
-                core.receive(2, event.payload, now)
+                core.receive(2, event.payload + event.tail, now)
     for node in NODES:
         assert core.values[node].size <= MAX_BYTES and len(core.values[node]) <= MAX_KEYS
         assert core.log.node_log(node).size <= MAX_LOG

@@ -99,7 +99,10 @@ class Processes:
                     life.members.discard((group, pid))
             except Refused:
                 return
-            running.pump(host.now())
+            if what == "send":
+                running.send_group_messages(self.requests % 2 == 0, host.now())
+            else:
+                running.pump(host.now())
 
         host.do(action)
 

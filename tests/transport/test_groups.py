@@ -39,7 +39,7 @@ class Net:
                     moved = True
                     if isinstance(event, Multicast):
                         for other in self.nodes.values():
-                            other.receive(node, event.payload, 0.0)
+                            other.receive(node, event.payload + event.tail, 0.0)
                     else:
                         self.seen[node].append(event)
 

@@ -96,7 +96,7 @@ def test_all_groups_of_a_full_node_fit_the_barrier() -> None:
     for number in range(MAX_LOCAL_MEMBERS):
         groups.join(b"%0128d" % number, 1)
     while isinstance(event := groups.next_event(), Multicast):
-        groups.receive(1, event.payload, 0.0)
+        groups.receive(1, event.payload + event.tail, 0.0)
     state = groups.sync_state()
     assert decode(encode(RING, {"groups": state})) == (RING, {"groups": state})
 

@@ -1,12 +1,14 @@
 """Drives one core: passes it all input, then sends its output, reports its events and sets its timer.
 
-Output is sent before events are reported, because a token must not wait for event handlers.
+Output is sent before events are reported, because a token must not wait for event handlers. A core can
+reverse this order with `events_first`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -28,6 +30,11 @@ LATE = 0.002
 
 class Core(Protocol[_Event]):
     """The core methods that the driver calls."""
+
+    @property
+    def events_first(self) -> bool:
+        """True if the waiting events are more urgent than the waiting datagrams."""
+        ...
 
     def receive(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None: ...
     def poll_transmit(self, now: float) -> Transmit | None: ...
@@ -74,6 +81,7 @@ class Driver(Generic[_Event]):
         self._on_late = on_late
         self._pumping = False
         self._again = False
+        self._after_events: deque[Callable[[], None]] = deque()
         self.closed = False
 
     def attach(self, sender: Sender) -> None:
@@ -99,6 +107,16 @@ class Driver(Generic[_Event]):
         finally:
             self.pump()
 
+    def after_events(self, callback: Callable[[], None]) -> None:
+        """Call `callback` when all waiting events have been reported, or at once if none are being reported.
+
+        Event handlers use it to pass on many events together, without another iteration of the event loop.
+        """
+        if self._pumping:
+            self._after_events.append(callback)
+        else:
+            callback()
+
     def pump(self) -> None:
         """Send output, report events and set the timer. Repeat if an event handler has called the core."""
         if self._pumping:
@@ -108,12 +126,13 @@ class Driver(Generic[_Event]):
             return
         self._pumping = True
         try:
+            if self._core.events_first:
+                self._report_events()
             self._again = True
             while self._again:
                 self._again = False
                 self._transmit()
-                while (event := self._core.next_event()) is not None:
-                    self._on_event(event)
+                self._report_events()
         finally:
             self._pumping = False
         if not self.closed:
@@ -124,6 +143,12 @@ class Driver(Generic[_Event]):
         if not self.closed:
             self.closed = True
             self._alarm.close()
+
+    def _report_events(self) -> None:
+        while (event := self._core.next_event()) is not None:
+            self._on_event(event)
+        while self._after_events:
+            self._after_events.popleft()()
 
     def _transmit(self) -> None:
         runs: dict[tuple[LinkId, Address, bool], list[bytes]] = {}  # grouped by address, to be sent in trains

@@ -59,9 +59,9 @@ def unpack_ring(data: bytes) -> RingId:
     return ring
 
 
-def pack_mcast(wire_ring: bytes, seq: int, sender: NodeId, flags: int, body: bytes) -> bytes:
-    """Return a multicast frame: a 26-byte header and the body."""
-    return _MCAST.pack(MCAST, flags, sender, wire_ring, seq) + body
+def pack_mcast(wire_ring: bytes, seq: int, sender: NodeId, flags: int, *body: bytes | memoryview) -> bytes:
+    """Return a multicast frame: a 26-byte header and the parts of the body."""
+    return b"".join((_MCAST.pack(MCAST, flags, sender, wire_ring, seq), *body))
 
 
 def mcast_head(frame: bytes) -> tuple[int, NodeId, bytes, int]:

@@ -27,6 +27,7 @@ MESSAGE_CEILING = 64 << 20
 # Regular pieces are larger.
 _PIECE_COST = 48
 _LEAST_PIECE = 96  # bytes that must be left in a frame for a split message to start there
+_LEAST_VIEW = 4096  # bytes from which a view is cheaper than a copy
 
 
 class Backlog:
@@ -57,8 +58,8 @@ class Backlog:
     def __len__(self) -> int:
         return len(self._queue)
 
-    def next_body(self, room: int) -> tuple[int, bytes] | None:
-        """Return (flags, body) of the next multicast, or None if nothing is waiting.
+    def next_body(self, room: int) -> tuple[int, list[bytes | memoryview]] | None:
+        """Return the flags of the next multicast and the parts of its body, or None if nothing is waiting.
 
         The body has at most `room` bytes.
         """
@@ -66,7 +67,7 @@ class Backlog:
         if not queue:
             return None
         full = room
-        parts: list[bytes] = []
+        parts: list[bytes | memoryview] = []
         safe = queue[0][1]
         flags = (SAFE if safe else 0) | (CONTINUES if self._offset else 0)
         while queue and room > _LENGTH.size:
@@ -86,11 +87,11 @@ class Backlog:
                 break  # splitting a message to fill a small remainder costs more than it saves
             piece = min(room - 2, _CHUNK_MAX)
             parts.append(_LENGTH.pack(piece))
-            parts.append(payload[self._offset : self._offset + piece])
+            parts.append(memoryview(payload)[self._offset : self._offset + piece])
             self._offset += piece
             flags |= CUT
             break
-        return flags, b"".join(parts)
+        return flags, parts
 
     def rewind(self) -> None:
         """Rewind a partly sent message to its start, because the ring has ended."""
@@ -103,7 +104,7 @@ class Unpacker:
     __slots__ = ("_partial", "_sizes", "malformed")
 
     def __init__(self) -> None:
-        self._partial: dict[NodeId, list[bytes]] = {}
+        self._partial: dict[NodeId, list[bytes | memoryview]] = {}
         self._sizes: dict[NodeId, int] = {}
         self.malformed = 0
 
@@ -128,8 +129,7 @@ class Unpacker:
             if stop > end:
                 self.malformed += 1
                 break
-            piece = frame[position:stop]
-            position = stop
+            begin, position = position, stop
             goes_on = position >= end and flags & CUT
             if first:
                 first = False
@@ -137,7 +137,7 @@ class Unpacker:
                 if flags & CONTINUES:
                     if held is None:
                         continue  # the beginning was sent before this node joined the ring
-                    held.append(piece)
+                    held.append(_part(frame, begin, stop))
                     self._sizes[sender] += max(length, _PIECE_COST) if goes_on else length
                     if self._sizes[sender] > MESSAGE_CEILING:
                         self.malformed += 1
@@ -147,8 +147,14 @@ class Unpacker:
                         messages.append(b"".join(held))
                     continue
             if goes_on:
-                self._partial[sender] = [piece]
+                self._partial[sender] = [_part(frame, begin, stop)]
                 self._sizes[sender] = length
             else:
-                messages.append(piece)
+                messages.append(frame[begin:stop])
         return messages
+
+
+def _part(frame: bytes, begin: int, stop: int) -> bytes | memoryview:
+    """Return a piece of a split message. It is not copied if it is large and fills nearly all of its frame."""
+    size = stop - begin
+    return memoryview(frame)[begin:stop] if size >= _LEAST_VIEW and 9 * size >= 8 * len(frame) else frame[begin:stop]

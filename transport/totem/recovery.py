@@ -98,7 +98,7 @@ class Recovery:
             self._commit.resend(now)
             self.commit_resend_at = self._commit.resend_at
 
-    def next_body(self, room: int) -> tuple[int, bytes] | None:
+    def next_body(self, room: int) -> tuple[int, list[bytes | memoryview]] | None:
         """Return the next old message to resend, or None.
 
         The message may exceed `room` by one header. In that case, the link layer fragments it.
@@ -112,7 +112,7 @@ class Recovery:
             frame = self._old.ring.window.get(seq)
             assert frame is not None, "released an old message that a member lacks"
             self._ctx.stats.recovered += 1
-            return ENCAPSULATED, frame
+            return ENCAPSULATED, [frame]
         self.waiting = 0
         return None
 

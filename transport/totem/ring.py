@@ -52,7 +52,7 @@ class Source(Protocol):
 
     waiting: int
 
-    def next_body(self, room: int) -> tuple[int, bytes] | None: ...
+    def next_body(self, room: int) -> tuple[int, list[bytes | memoryview]] | None: ...
 
 
 class Ring:
@@ -436,7 +436,7 @@ class Ring:
             if item is None:
                 break
             seq += 1
-            frame = pack_mcast(self.wire_id, seq, self.me, item[0], item[1])
+            frame = pack_mcast(self.wire_id, seq, self.me, item[0], *item[1])
             window.add(seq, frame)
             fresh.append(frame)
             if frame[1] & SAFE:

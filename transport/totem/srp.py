@@ -393,16 +393,17 @@ class Srp:
     def _on_input(self) -> None:
         self.is_quiet = self._due_known = False
 
-    def poll_transmit(self, now: float) -> Send | None:
-        """Return the next frame to send, or None.
-
-        This also processes a received token, and new messages if the token rests here.
-        """
-        out = self._ctx.out
-        if not out and self._running:
+    def advance(self, now: float) -> None:
+        """Process a received token, and new messages if the token rests here, unless frames are waiting to be sent."""
+        if not self._ctx.out and self._running:
             self._check_overdue(now)
-            self._due_known = False
+            self._on_input()
             self._advance(now)
+
+    def poll_transmit(self, now: float) -> Send | None:
+        """Return the next frame to send, or None. This includes `advance`."""
+        self.advance(now)
+        out = self._ctx.out
         if out:
             return out.popleft()
         self.is_quiet = True

@@ -218,9 +218,10 @@ class CpgSession:
             return CsError.INVALID_PARAM
         return self._send(self._membership, wire.encode_fragment(fragment), True)
 
-    def _send(self, membership: Membership, payload: bytes, fragment: bool) -> CsError | None:
+    def _send(self, membership: Membership, payload: bytes | memoryview, fragment: bool) -> CsError | None:
+        more = self.client.has_more_requests
         try:
-            waiting = self.service.senders.send_directly(membership.group, membership.pid, payload, fragment)
+            waiting = self.service.senders.send_directly(membership.group, membership.pid, payload, fragment, more)
         except Refused:  # this node is leaving the cluster
             return CsError.TRY_AGAIN
         if waiting is None:
@@ -316,7 +317,7 @@ class Membership:
             for event in wire.message_events(message):
                 self._session.client.send_event(event)
         else:
-            self._session.client.send_event(wire.message_event(message))
+            self._session.client.send_event(wire.message_head(message), message.payload)
 
     def _on_fragment(self, message: GroupMessage) -> None:
         """Pass on a part of a large message, but not if parts before it are missing."""

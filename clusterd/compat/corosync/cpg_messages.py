@@ -145,10 +145,10 @@ def read_handle(message: bytes) -> int:
     return handle
 
 
-def read_multicast(message: bytes) -> bytes | None:
+def read_multicast(message: bytes) -> memoryview | None:
     """Return the payload, or None if it is not complete."""
     (size,) = _MULTICAST.unpack_from(message)
-    payload = message[_MULTICAST.size : _MULTICAST.size + size]
+    payload = memoryview(message)[_MULTICAST.size : _MULTICAST.size + size]
     return payload if len(payload) == size else None
 
 
@@ -207,11 +207,11 @@ def change_event(change: GroupChange) -> bytes:
     return b"".join((head, *rows))
 
 
-def message_event(message: GroupMessage) -> bytes:
-    group, payload = message.group, message.payload
-    size = len(payload)
+def message_head(message: GroupMessage) -> bytes:
+    """Return the event for a message, up to its payload."""
+    group, size = message.group, len(message.payload)
     # the numbers instead of the enums' members save a tenth of the time
-    return _GROUP_EVENT.pack(5, _GROUP_EVENT.size + size, 1, len(group), group, size, *message.sender) + payload
+    return _GROUP_EVENT.pack(5, _GROUP_EVENT.size + size, 1, len(group), group, size, *message.sender)
 
 
 def message_events(message: GroupMessage) -> list[bytes]:

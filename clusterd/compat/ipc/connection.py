@@ -43,6 +43,7 @@ class Connection:
 
     sock, files: the connected socket, and the descriptors of the rings' files. The connection closes them.
     budget:      the time that all programs share.
+    defer:       calls its argument when the daemon has handled the events that arrived together.
     on_closed:   called once with the connection and the reason, which is empty if the program has disconnected.
 
     Raises OSError if the files are unusable. In that case, the caller closes them and the socket.
@@ -57,6 +58,7 @@ class Connection:
         credentials: Credentials,
         name: str,
         budget: TimeBudget,
+        defer: Callable[[Callable[[], None]], object],
         log: Log,
         on_closed: Callable[[Connection, str], None],
     ) -> None:
@@ -69,6 +71,7 @@ class Connection:
         self._loop = loop
         self._socket = sock
         self._budget = budget
+        self._defer = defer
         self._log = log
         self._on_closed = on_closed
         self._session: Session | None = None
@@ -76,7 +79,7 @@ class Connection:
         self._requests: deque[bytes] = deque()  # those that were taken from it
         self._scheduled = False
         self._blocked = False  # the session has postponed the first request
-        self._events: deque[bytes] = deque()
+        self._events: deque[tuple[bytes, bytes]] = deque()
         self._queued = 0  # bytes in `_events`
         self._owed = 0  # bytes to send for events that are in the ring
         self._flushing = False
@@ -152,6 +155,10 @@ class Connection:
         if not self._blocked and (self._requests or self._announced):
             self._schedule()
 
+    @property
+    def has_more_requests(self) -> bool:
+        return len(self._requests) + self._announced > 1
+
     def resume(self) -> None:
         self._blocked = False
         if self._requests or self._announced:
@@ -162,8 +169,10 @@ class Connection:
     def respond(self, message: bytes) -> None:
         if self.closed:
             return
+        if self._events:  # a program may look for an event as soon as it has the response that follows it
+            self._write_events()
         try:
-            written = self._response_ring.write((message,))
+            written = self._response_ring.write(((message, b""),))
         except OSError as error:
             self.disconnect(f"its responses cannot be written: {error}")
             return
@@ -172,18 +181,16 @@ class Connection:
         else:
             self.disconnect("it does not read its responses")
 
-    def send_event(self, message: bytes) -> None:
+    def send_event(self, message: bytes, payload: bytes = b"") -> None:
         if self.closed:
             return
-        self._events.append(message)
-        self._queued += len(message)
+        self._events.append((message, payload))
+        self._queued += len(message) + len(payload)
         if self._queued > MAX_QUEUED:
             self.disconnect(f"it does not read its events: {len(self._events)} are waiting")
         elif not self._flushing:
-            # The first event is written at once, those that follow in the same iteration of the loop together.
             self._flushing = True
-            self._loop.call_soon(self._flush)
-            self._write_events()
+            self._defer(self._flush)
 
     def _flush(self) -> None:
         """Write the waiting events. If the ring or the socket is full, try again later."""
@@ -203,7 +210,8 @@ class Connection:
         try:
             written = self._event_ring.write(events) if events else 0
             for _ in range(written):
-                self._queued -= len(events.popleft())
+                message, payload = events.popleft()
+                self._queued -= len(message) + len(payload)
             self.counters.events += written
             self._owed += written
             if self._owed:

@@ -27,6 +27,7 @@ _WORD = struct.Struct("=I")
 _MODE = struct.Struct("=i")
 _WRITE_AT, _READ_AT = 0, 4
 _SINGLE, _BATCH = 4096, 65536  # bytes read at once, for one chunk and for several
+_MAX_PARTS = 64  # more parts than this are joined before they are written
 
 
 class _Ring:
@@ -107,23 +108,25 @@ class OutputRing(_Ring):
         super().__init__(header, data, max_message)
         self._read_position = 0  # the client's, when it was last read
 
-    def write(self, messages: Iterable[bytes]) -> int:
+    def write(self, messages: Iterable[tuple[bytes, bytes]]) -> int:
         """Write the first messages, as many as there is room for. Return their number.
+
+        messages: each in two parts, so that a large payload need not be copied behind its header.
 
         Raises OSError if the client has damaged the ring.
         """
         free = self._free()
         parts: list[bytes] = []
         total = count = 0
-        for message in messages:
-            length = len(message)
+        for head, payload in messages:
+            length = len(head) + len(payload)
             padding = -length & 3
             needed = _CHUNK.size + length + padding
             if total + needed > free:
                 free = self._refresh_free()
                 if total + needed > free:
                     break
-            parts += (_CHUNK.pack(length, _READY), message)
+            parts += (_CHUNK.pack(length, _READY), head, payload)
             if padding:
                 parts.append(bytes(padding))
             total += needed
@@ -147,12 +150,12 @@ class OutputRing(_Ring):
         return self._free()
 
     def _append(self, parts: Sequence[bytes], total: int) -> None:
-        start, data = self._position, b"".join(parts)
+        start = self._position
         room = self._size - start
         if total <= room:
-            written = os.pwrite(self._data, data, start)
+            written = os.pwritev(self._data, parts if len(parts) <= _MAX_PARTS else (b"".join(parts),), start)
         else:
-            view = memoryview(data)
+            view = memoryview(b"".join(parts))
             written = os.pwrite(self._data, view[:room], start) + os.pwrite(self._data, view[room:], 0)
         if written != total:
             raise OSError("no space left in /dev/shm")

@@ -37,11 +37,20 @@ _MAX_LINES_OF_USER = 16
 class IpcServer:
     """Serves the programs of one daemon.
 
-    path: the daemon's local socket. The private socket for clusterd-compat is beside it.
+    path:  the daemon's local socket. The private socket for clusterd-compat is beside it.
+    defer: see `Connection`.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, path: str, services: CompatServices, log: Log) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        path: str,
+        services: CompatServices,
+        defer: Callable[[Callable[[], None]], object],
+        log: Log,
+    ) -> None:
         self._loop = loop
+        self._defer = defer
         self._path = private_socket(path)
         self._services = services
         self._log = log
@@ -131,6 +140,7 @@ class IpcServer:
                 request.credentials,
                 request.name,
                 self._budget,
+                self._defer,
                 self._log,
                 ended,
             )

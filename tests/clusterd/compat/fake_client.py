@@ -15,13 +15,14 @@ class FakeClient:
         self.events: list[bytes] = []
         self.flow_control = 0
         self.resumed = 0
+        self.has_more_requests = False
         self.disconnected = ""
 
     def respond(self, message: bytes) -> None:
         self.responses.append(message)
 
-    def send_event(self, message: bytes) -> None:
-        self.events.append(message)
+    def send_event(self, message: bytes, payload: bytes = b"") -> None:
+        self.events.append(message + payload)
 
     def resume(self) -> None:
         self.resumed += 1

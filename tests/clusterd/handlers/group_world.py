@@ -24,6 +24,7 @@ class Driven(list[NodeEvent]):
         super().__init__()
         self._memory, self._number = memory, number
         self._telling = False
+        self.after_events = asyncio.get_running_loop().call_soon
         self.observer: Callable[[NodeEvent], None] = lambda event: None
         host = memory.hosts[number]
         host.events = self

@@ -143,7 +143,7 @@ async def test_the_size_of_waiting_messages_is_limited(monkeypatch: pytest.Monke
 
 
 async def test_direct_messages_of_one_iteration_are_passed_on_together() -> None:
-    """They share one pass through the node, and so its packets. The first one after a pause waits for no others."""
+    """They share one pass through the node, and so its packets. A single one waits for no others."""
     world, member = World(1), Direct(10)
     world.groups[1].join_directly(G, member)
     await world.run()
@@ -151,20 +151,15 @@ async def test_direct_messages_of_one_iteration_are_passed_on_together() -> None
     def send(count: int) -> int:
         """Send messages, and return how many arrive before the next iteration."""
         member.events.clear()
-        for _ in range(count):
-            assert world.senders[1].send_directly(G, 10, b"x") is None
+        for left in reversed(range(count)):
+            assert world.senders[1].send_directly(G, 10, b"x", more=left > 0) is None
         return len(member.events)
 
     assert send(1) == 1
-    await turns(1)
-    assert send(50) == 1
-    await turns(1)
-    assert len(member.events) == 50
+    assert send(1) == 1
     assert send(50) == 0
     await turns(1)
     assert len(member.events) == 50
-    assert send(1) == 0
-    await turns(1)
     assert send(1) == 1
 
 

@@ -34,6 +34,52 @@ def test_messages_sent_while_the_token_rests_are_delivered_at_once() -> None:
     assert got == [b"0", b"1", b"2", b"3"]
 
 
+def sending_cluster() -> MemoryCluster:
+    """Return three nodes with a group. The token has just begun to rest at node 1."""
+    memory = MemoryCluster(3)
+    memory.run(2.0)
+    for host in memory.hosts.values():
+        host.node.groups.join(GROUP, 1)
+    for number, host in memory.hosts.items():
+        host.node.pump(memory.now)
+        memory.process_output(number)
+    memory.run(1.0)
+    node = memory.hosts[1].node
+    node.groups.multicast(GROUP, 1, b"first")
+    node.pump(memory.now)
+    memory.process_output(1)
+    rests = node.endpoint.srp.stats.rests
+    while node.endpoint.srp.stats.rests == rests:
+        memory.run(0.0001)
+    return memory
+
+
+def test_an_awaited_message_is_delivered_before_it_is_sealed() -> None:
+    """Its sender need not wait for the encryption, and the other nodes still receive it."""
+    memory, payload = sending_cluster(), bytes(100_000)
+    node = memory.hosts[1].node
+    node.groups.multicast(GROUP, 1, payload)
+    node.send_group_messages(True, memory.now)
+    event = node.next_event()
+    assert node.events_first and not node.endpoint.out
+    assert isinstance(event, GroupMessage) and event.payload == payload
+    memory.process_output(1)
+    assert not node.events_first
+    memory.run(0.1)
+    for other in (2, 3):
+        assert [one.payload for one in memory.hosts[other].events if isinstance(one, GroupMessage)][-1] == payload
+
+
+def test_messages_that_nobody_awaits_are_sent_first() -> None:
+    """A busy sender does not delay the other nodes with its own deliveries."""
+    memory = sending_cluster()
+    node = memory.hosts[1].node
+    node.groups.multicast(GROUP, 1, b"second")
+    node.send_group_messages(False, memory.now)
+    assert not node.events_first and node.next_event() is None
+    assert node.poll_transmit(memory.now) is not None
+
+
 def test_an_endpoint_without_output_has_no_pending_work() -> None:
     """Once `poll_transmit` has returned None, an endpoint sends and reports nothing until it gets new input."""
     memory = MemoryCluster(3)
@@ -59,14 +105,14 @@ def test_a_single_node_delivers_replies_to_replies_in_one_turn() -> None:
     node.pump(memory.now)
     memory.process_output(1)
     answers = iter(range(5))
-    receive = node.groups.receive
+    receive = node.groups.receive_from
 
-    def receive_and_answer(sender: int, payload: bytes, now: float) -> None:
-        receive(sender, payload, now)
+    def receive_and_answer(sender: int, data: bytes, offset: int) -> None:
+        receive(sender, data, offset)
         if (number := next(answers, None)) is not None:
             node.groups.multicast(GROUP, 1, b"%d" % number)
 
-    node.groups.receive = receive_and_answer  # type: ignore[method-assign]
+    node.groups.receive_from = receive_and_answer  # type: ignore[method-assign]
     node.groups.multicast(GROUP, 1, b"first")
     node.pump(memory.now)
     assert node.poll_transmit(memory.now) is None  # as a driver does: first all packets, then the events

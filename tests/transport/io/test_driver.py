@@ -21,6 +21,7 @@ class FakeCore:
     def __init__(self) -> None:
         self.out: list[Transmit] = []
         self.events: list[str] = []
+        self.events_first = False
         self.due: float | None = None
         self.fired: list[float] = []
 
@@ -83,6 +84,24 @@ async def test_sends_before_reporting_events() -> None:
     world.driver.call_core(world.core.queue_datagram, b"x")
     world.driver.close()
     assert world.seen == ["sent x", "event a"]
+
+
+async def test_a_core_can_have_its_events_reported_first() -> None:
+    """With `events_first`, the datagrams follow the events."""
+    world = World()
+    world.core.events, world.core.events_first = ["a"], True
+    world.driver.call_core(world.core.queue_datagram, b"x")
+    world.driver.close()
+    assert world.seen == ["event a", "sent x"]
+
+
+async def test_work_deferred_by_a_handler_follows_the_last_event() -> None:
+    """Outside a handler, the same work is done at once."""
+    world = World(lambda world, event: world.driver.after_events(lambda: world.seen.append(f"after {event}")))
+    world.driver.on_datagrams([(0, TO, b"a"), (0, TO, b"b")])
+    world.driver.after_events(lambda: world.seen.append("at once"))
+    world.driver.close()
+    assert world.seen == ["event a", "event b", "after a", "after b", "at once"]
 
 
 async def test_input_from_an_event_handler_is_pumped() -> None:

@@ -68,12 +68,18 @@ def test_allowance_is_bytes_shared_by_backlog() -> None:
     assert allowance(unstable=4000) == 0
 
 
+def next_body(backlog: Backlog, room: int) -> tuple[int, bytes] | None:
+    """Return the flags and the whole body of the next multicast."""
+    item = backlog.next_body(room)
+    return None if item is None else (item[0], b"".join(item[1]))
+
+
 def test_small_messages_share_a_frame() -> None:
     """Small messages are packed in order into one frame."""
     backlog = Backlog(10000, 5000)
     for i in range(5):
         backlog.push(bytes([i]) * 30, safe=False)
-    flags, body = backlog.next_body(100) or (0, b"")
+    flags, body = next_body(backlog, 100) or (0, b"")
     assert (flags, len(body)) == (0, 96)
     assert Unpacker().unpack(1, flags, body, 0) == [bytes([i]) * 30 for i in range(3)]
 
@@ -93,7 +99,7 @@ def test_a_cut_message_is_sent_again_whole_after_rewind() -> None:
     flags, _ = backlog.next_body(100) or (0, b"")
     assert flags == CUT
     backlog.rewind()
-    pieces = [backlog.next_body(100) for _ in range(3)]
+    pieces = [next_body(backlog, 100) for _ in range(3)]
     got = [m for piece in pieces if piece for m in unpacker.unpack(1, piece[0], piece[1], 0)]
     assert got == [b"x" * 250]
     assert backlog.next_body(100) is None
@@ -125,7 +131,7 @@ def test_any_messages_are_restored_unchanged() -> None:
         for message in sent:
             backlog.push(message, rng.random() < 0.3)
         got = []
-        while (item := backlog.next_body(room := rng.choice([10, 60, 1300, 66000]))) is not None:
+        while (item := next_body(backlog, room := rng.choice([10, 60, 1300, 66000]))) is not None:
             assert len(item[1]) <= room
             got += unpacker.unpack(7, item[0], item[1], 0)
         assert got == sent

@@ -90,7 +90,7 @@ async def site(place: Path) -> AsyncIterator[Site]:
     services = CompatServices(cast(Any, None), cast(Any, None), log)
     service = EchoService()
     services.services[service.name] = service
-    server = IpcServer(loop, str(place / "clusterd.sock"), services, log)
+    server = IpcServer(loop, str(place / "clusterd.sock"), services, loop.call_soon, log)
     server.start()
     with SharedFiles(service.name) as files:
         link = DaemonLink(loop, "none", str(place / "clusterd.sock"), files.remove, log)

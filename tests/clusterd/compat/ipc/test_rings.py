@@ -40,6 +40,11 @@ def rings(tmp_path: Path) -> Iterator[Rings]:
         os.close(file)
 
 
+def parts(messages: list[bytes]) -> list[tuple[bytes, bytes]]:
+    """Split each message into a header and a payload."""
+    return [(message[:5], message[5:]) for message in messages]
+
+
 def test_new_header(tmp_path: Path) -> None:
     """The positions, the size in words, both paths, one user, and a shared semaphore (as in corosync's files)."""
     files, clients = create_rings(tmp_path, 1 << 20)
@@ -64,7 +69,7 @@ def test_size_of_the_data(max_message: int, size: int) -> None:
 
 def test_chunk_has_libqbs_format(rings: Rings) -> None:
     """A message of 340 bytes: its length, the marker, and the next chunk at word 87 (as in corosync's files)."""
-    rings.output.write([bytes(340)])
+    rings.output.write(parts([bytes(340)]))
     assert rings.received.data[:8] == struct.pack("=II", 0x154, READY)
     assert (rings.received.word(0), rings.received.word(4), rings.received.count) == (87, 0, 1)
 
@@ -91,18 +96,18 @@ def test_several_requests_are_taken_at_once(rings: Rings) -> None:
 def test_output_of_all_lengths_arrives_over_the_end_of_the_ring(rings: Rings) -> None:
     for length in (*range(40), MAX, 7, MAX - 1, 5, MAX - 2, 6, MAX - 3):
         message = os.urandom(length)
-        assert rings.output.write([message]) == 1
+        assert rings.output.write(parts([message])) == 1
         assert rings.received.read() == message
 
 
 def test_full_ring_takes_only_what_fits(rings: Rings) -> None:
     """The client never sees equal positions with a message in the ring, which would mean an empty one."""
     messages = [os.urandom(100) for _ in range(200)]
-    written = rings.output.write(messages)
+    written = rings.output.write(parts(messages))
     assert 0 < written < 200
-    assert rings.output.write(messages[written:]) == 0
+    assert rings.output.write(parts(messages[written:])) == 0
     assert [rings.received.read() for _ in range(written)] == messages[:written]
-    assert rings.output.write(messages[written : written + 10]) == 10
+    assert rings.output.write(parts(messages[written : written + 10])) == 10
 
 
 def test_waiting_thread_is_woken(rings: Rings) -> None:
@@ -113,7 +118,7 @@ def test_waiting_thread_is_woken(rings: Rings) -> None:
     for number in (1, 2):
         while rings.received.header[8212:8216] != struct.pack("=I", 1):  # the number of waiting threads
             time.sleep(0.001)
-        rings.output.write([bytes(number)] * number)
+        rings.output.write(parts([bytes(number)] * number))
     reader.join()
     assert found == [bytes(1), bytes(2), bytes(2)]
 
@@ -151,12 +156,12 @@ def test_truncated_header_is_an_error(rings: Rings) -> None:
     with pytest.raises(OSError, match="no longer accessible"):
         rings.requests.take(1)
     with pytest.raises(OSError, match="no longer accessible"):
-        rings.output.write([b"one"])
+        rings.output.write(parts([b"one"]))
 
 
 def test_invalid_position_is_an_error(rings: Rings) -> None:
-    rings.output.write([bytes(MAX)])
+    rings.output.write(parts([bytes(MAX)]))
     struct.pack_into("=I", rings.received.header, 4, data_size(MAX) // 4)
     with pytest.raises(OSError, match="invalid position"):
-        while rings.output.write([bytes(MAX)]):
+        while rings.output.write(parts([bytes(MAX)])):
             pass
