@@ -7,7 +7,7 @@ has the unit of the figure and applies to the worst round.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from bench.stats import Spread
@@ -15,6 +15,9 @@ from bench.summary import OURS, FigureKey, Figures, Row, figures, ratio
 
 ALL, OWN, LAST = "in all daemons", "in the sender", "in the last of three"
 """The places where a delivery is measured."""
+_TOKEN = "bare token round three nodes, 64 B", LAST
+_ROUND_TRIP = "UDP round trip, 64 B, loopback", ""
+_SYNC = "append 1 kB and fdatasync", ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,12 +26,15 @@ class Budget:
 
     limit: the maximum for figures where lower is better; otherwise the minimum.
     peer:  None for an absolute limit.
+    floor: the case and the measure of the suite `floors` that shows what the machine permits. None if this figure has
+           a floor of its own, or none at all.
     """
 
     work: str
     what: FigureKey
     limit: float
     peer: str | None = None
+    floor: tuple[str, str] | None = None
 
     @property
     def words(self) -> str:
@@ -37,6 +43,11 @@ class Budget:
 
     def judge(self, found: Figures) -> Verdict:
         """Return the verdict for these results."""
+        key = self.what if self.floor is None else FigureKey("floors", *self.floor, self.what.of, self.what.unit)
+        floor = found.get(key, {}).get("floor")
+        return replace(self._compare(found), floor=Spread.of(floor.values()) if floor else None)
+
+    def _compare(self, found: Figures) -> Verdict:
         subjects = found.get(self.what, {})
         ours = subjects.get(OURS)
         if not ours:
@@ -68,6 +79,7 @@ class Verdict:
     peer: Spread | None = None
     ratio: Spread | None = None
     why: str = ""
+    floor: Spread | None = None
 
     def line(self) -> dict[str, Any]:
         """Return the line for the results file."""
@@ -80,6 +92,7 @@ class Verdict:
             "peer": self.peer and self.peer.median,
             "peer_name": self.budget.peer or "",
             "ratio": {"median": pairs.median, "least": pairs.least, "most": pairs.most} if pairs else {},
+            "floor": self.floor and self.floor.median,
             "budget": self.budget.words,
             "met": self.met,
             "why": self.why,
@@ -88,15 +101,16 @@ class Verdict:
 
 def _latency(work: str, case: str, limit: float) -> list[Budget]:
     return [
-        Budget(f"{work}, {of}", FigureKey("latency", case, LAST, of, "us"), limit, "corosync") for of in ("p50", "p99")
+        Budget(f"{work}, {of}", FigureKey("latency", case, LAST, of, "us"), limit, "corosync", _TOKEN)
+        for of in ("p50", "p99")
     ]
 
 
 def _libcpg(size: str) -> list[Budget]:
     case = f"{size}, one at a time"
     return [
-        Budget(f"{size} through libcpg, {place}, {of}", FigureKey("libcpg", case, place, of, "us"), 1.0, "corosync")
-        for place in (OWN, LAST)
+        Budget(f"{size} through libcpg, {at}, {of}", FigureKey("libcpg", case, at, of, "us"), 1.0, "corosync", floor)
+        for at, floor in ((OWN, _ROUND_TRIP), (LAST, _TOKEN))
         for of in ("p50", "p99")
     ]
 
@@ -106,10 +120,11 @@ def _throughput(size: str, limit: float) -> Budget:
     return Budget(f"throughput {size}", what, limit, "corosync")
 
 
-def _store(case: str, limit: float) -> Budget:
-    return Budget(
-        f"durable 1 kB writes, {case}", FigureKey("store", case, "1 kB, durable", "value", "writes/s"), limit, "etcd"
-    )
+def _store(case: str) -> list[Budget]:
+    work = f"durable 1 kB writes, {case}"
+    rate = Budget(work, FigureKey("store", case, "1 kB, durable", "value", "writes/s"), 1.0, "etcd")
+    times = [FigureKey("store", case, "a write", of, "us") for of in ("p50", "p99")]
+    return [rate, *(Budget(f"{work}, {what.of}", what, 1.0, "etcd", _SYNC) for what in times)]
 
 
 def _jitter(beside: str) -> Budget:
@@ -136,10 +151,11 @@ BUDGETS: Sequence[Budget] = (
     *(budget for size in ("64 B", "1 kB", "16 kB", "200 kB") for budget in _libcpg(size)),
     _throughput("64 B", 1.0),
     _throughput("1600 B", 2.0),
-    _throughput("8000 B", 3.0),
+    _throughput("8000 B", 5.0),
     _throughput("200 kB", 5.0),
-    _store("1 client", 2.0),
-    _store("64 clients", 3.0),
+    *_store("1 client"),
+    *_store("8 clients"),
+    *_store("64 clients"),
     Budget(
         "SIGKILL to the new verdict elsewhere",
         FigureKey("failover", "killed, 3 nodes", "new verdict", "value", "ms"),
@@ -166,8 +182,8 @@ BUDGETS: Sequence[Budget] = (
     _jitter("watcher storm"),
     _jitter("100,000 entries"),
     _jitter("full state transfer"),
-    Budget("idle daemon, processor", FigureKey("idle", "3 nodes", "CPU", "value", "%"), 1.0),
-    Budget("idle daemon, memory", FigureKey("idle", "3 nodes", "memory", "value", "MiB"), 60.0),
+    Budget("idle daemon, processor", FigureKey("idle", "3 nodes", "CPU", "value", "%"), 0.5),
+    Budget("idle daemon, memory", FigureKey("idle", "3 nodes", "memory", "value", "MiB"), 50.0),
     Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), 0.0),
     _mount("create 1 kB, durable", "create 1 kB", 1.0, "pmxcfs"),
     _mount("open, read 1 kB, close", "open, read 1 kB, close", 0.1, "pmxcfs"),

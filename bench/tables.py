@@ -88,11 +88,12 @@ def budgets(report: Report, verdicts: Sequence[Verdict]) -> None:
         if verdict.met is None:
             continue
         ours, peer, pairs = (_or_none(each) for each in (verdict.ours, verdict.peer, verdict.ratio))
+        ratio, floor = f"{pairs}x" if pairs else "", _or_none(verdict.floor)
         met = "met" if verdict.met else "MISSED"
         budget = verdict.budget
-        lines.append([budget.work, met, budget.what.unit, ours, peer, f"{pairs}x" if pairs else "", budget.words])
+        lines.append([budget.work, met, budget.what.unit, ours, peer, ratio, floor, budget.words])
     if lines:
-        report.table("Budgets", ["", "", "unit", "ours", "peer", "ratio", "budget"], lines, texts=3)
+        report.table("Budgets", ["", "", "unit", "ours", "peer", "ratio", "floor", "budget"], lines, texts=3)
     others: dict[str, list[str]] = {}
     for verdict in verdicts:
         if verdict.met is None:

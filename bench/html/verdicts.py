@@ -22,6 +22,7 @@ class Verdict:
     peer_name: str
     ratio: str
     spread: str
+    floor: str
     budget: str
     met: bool | None
     why: str
@@ -52,6 +53,7 @@ def _verdict(row: Row) -> Verdict:
         peer_name=row.text("peer_name"),
         ratio="" if median is None else f"{units.number(median)}x",
         spread="" if least is None or most is None else f"{units.number(least)} to {units.number(most)}",
+        floor=format_value("floor"),
         budget=row.text("budget"),
         met=met if isinstance(met, bool) else None,
         why=row.text("why"),

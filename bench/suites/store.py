@@ -10,7 +10,7 @@ from bench.report import Report
 from bench.subjects import STORES, Store
 
 SIZE = 1000  # bytes
-CASES = (("1 client", 1, 1), ("64 clients", 64, 3))
+CASES = (("1 client", 1, 1), ("8 clients", 8, 3), ("64 clients", 64, 3))
 """Name, number of clients, number of nodes over which they are spread."""
 
 
@@ -33,5 +33,5 @@ def run(options: Options, report: Report) -> None:
     told = "; ".join(f"{name}: {words}" for name, words in durability.items())
     found.print_table(
         f"Durable writes of {SIZE} B",
-        f"{told}. Each client has one pending write; 64 are spread over the three nodes. All logs are on one disk.",
+        f"{told}. Each client has one pending write; 8 and 64 are spread over the nodes. All logs are on one disk.",
     )

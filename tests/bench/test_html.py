@@ -177,6 +177,7 @@ def test_budget_verdicts_are_shown(whole: str) -> None:
     """Budgets are shown as met, missed, or not measured, in which case the reason is given."""
     text = " ".join(Checked(whole).text.split())
     assert "3 of 5 budgets met, 1 missed, 1 not measured." in text
+    assert re.search(r'<td data-name="floor">63', whole)
     assert "etcd is not installed: make bench-peers" in text
 
 

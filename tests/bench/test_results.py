@@ -44,10 +44,22 @@ def test_budget_by_ratio(ours: list[float], met: bool) -> None:
 
 
 def test_absolute_budget_holds_for_the_worst_round() -> None:
-    """The worst round counts for an absolute limit: a single round above 60 MiB misses it."""
-    rows = list(lines("idle", "3 nodes", "memory", "MiB", clusterd=[55, 56, 61]))
+    """The worst round counts for an absolute limit: a single round above 50 MiB misses it."""
+    rows = list(lines("idle", "3 nodes", "memory", "MiB", clusterd=[45, 46, 51]))
     (verdict,) = [one for one in budgets.judge(rows) if one.budget.work == "idle daemon, memory"]
     assert verdict.met is False
+
+
+def test_budget_has_the_floor_of_its_work() -> None:
+    """A durable write cannot be faster than a sync. Figures of the mount have floors of their own."""
+    rows = [
+        {"suite": "floors", "case": "append 1 kB and fdatasync", "subject": "floor", "unit": "us", "p50": 140},
+        {"suite": "mount", "case": "create 1 kB", "subject": "floor", "unit": "us", "p50": 450},
+    ]
+    floors = {one.budget.work: one.line()["floor"] for one in budgets.judge(rows)}
+    assert floors["durable 1 kB writes, 8 clients, p50"] == 140
+    assert floors["mount: create 1 kB, durable, p50"] == 450
+    assert floors["throughput 64 B"] is None
 
 
 def test_budget_without_its_peer_is_not_measured() -> None:
