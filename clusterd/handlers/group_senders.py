@@ -1,8 +1,8 @@
 """Passes messages of local group members to the ring.
 
-Messages sent in the same event loop iteration are passed to the ring together and share packets. At most TURN messages
-of waiting senders are passed at a time, so that they do not delay the token. While the ring has no room, senders wait
-in order of arrival.
+Messages sent in the same event loop iteration are passed to the ring together and share packets. Only the first two
+may go alone, if their senders have nothing more to send. At most TURN messages of waiting senders are passed at a time,
+so that they do not delay the token. While the ring has no room, senders wait in order of arrival.
 """
 
 from __future__ import annotations
@@ -50,6 +50,7 @@ class GroupSenders:
         self._turn_due = False
         self._had_room = False  # at the start of this turn
         self._room = 0  # bytes that may still be passed to the ring in this turn
+        self._last_sender = b"", 0  # the group and the process of the last message that was passed on without a turn
 
     async def send_group(self, group: bytes, pid: int, messages: list[bytes], timeout: float) -> Sent:
         """Send messages to all members of `group`, including the sender.
@@ -102,6 +103,9 @@ class GroupSenders:
         if not (more or self._turn_due or self._requests) and self._node.group_room():
             self._node.groups.multicast(group, pid, payload, fragment)
             self._driver.call_core(self._node.send_group_messages, True)
+            if self._last_sender != (group, pid):  # many more may have sent something in this iteration
+                self._last_sender = group, pid
+                self._start_turn()
             return None
         self._start_turn()
         if self._requests or self._room <= 0:

@@ -118,10 +118,8 @@ class Node:
         self.left = False
         """True once the leave notice has been sent and the process may exit."""
         self.unknown_channel = 0
-        self.events_first = False
-        """True if the only waiting event is a message for which its local sender waits. It can be reported at once,
-        while sealing and sending it to the other nodes takes much longer."""
         self._awaited = False  # a local sender waits for its message, which has not been delivered yet
+        self._awaited_delivered = False  # it has been delivered since the last `poll_transmit`
         self._log = context.log
         self._leave: RingLeave | None = None
         self._due: float | None = None  # next timeout of all parts except the endpoint, if `_due_known`
@@ -162,8 +160,6 @@ class Node:
             if isinstance(event, Delivery) and self.sync.done and event.payload.startswith(_GROUPS):
                 endpoint.next_event()
                 self._deliver(event, now)
-                if self._awaited and event.sender == self.me:
-                    self._awaited, self.events_first = False, len(self._events) == 1
             elif isinstance(event, Beat) and self.votequorum.reported_quorate:
                 events.popleft()
                 self._beat(event, now)
@@ -326,6 +322,7 @@ class Node:
         count. A stalled ring delays the departure by at most GOODBYE_WAIT seconds. Outcomes of pending writes are still
         reported if they arrive within OUTCOMES_WAIT seconds. New writes are refused.
         """
+        self._awaited = False  # the leave notice would replace frames that have been ordered, but not yet sealed
         self.replica.prepare_leave(now)
         self._leave = RingLeave(self.replica, self.votequorum.prepare_leave(), now)
         self._pump(now)
@@ -360,9 +357,9 @@ class Node:
         awaited: True if it is a single message, for which its sender may be waiting (see `events_first`).
         """
         self._check_lease(now)
+        self._awaited = awaited and self._leave is None and not self.endpoint.srp.backlog_bytes
         self._drain(GROUPS, now)
-        self._awaited = awaited
-        if awaited:
+        if self._awaited:
             self.endpoint.order_waiting(now)
         self._continue(now)
 
@@ -380,8 +377,16 @@ class Node:
 
     # -- output ----------------------------------------------------------------------------------------------
 
+    @property
+    def events_first(self) -> bool:
+        """True if the only waiting event is a message for which its local sender waits.
+
+        It can be reported at once, while sealing it and sending it to the other nodes takes much longer.
+        """
+        return self._awaited_delivered and len(self._events) == 1
+
     def poll_transmit(self, now: float) -> Transmit | None:
-        self.events_first = False
+        self._awaited_delivered = False
         endpoint = self.endpoint
         out = endpoint.out.popleft() if endpoint.out else endpoint.poll_transmit(now)
         while out is None and endpoint.events:
@@ -643,6 +648,8 @@ class Node:
         channel = payload[0]
         if channel == GROUPS:
             self.groups.receive_from(delivery.sender, payload, 1)
+            if self._awaited and delivery.sender == self.me:
+                self._awaited, self._awaited_delivered = False, True
         else:
             self.services[channel].receive(delivery.sender, payload[1:], now)
         self._drain(channel, now)

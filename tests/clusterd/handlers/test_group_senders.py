@@ -156,11 +156,27 @@ async def test_direct_messages_of_one_iteration_are_passed_on_together() -> None
         return len(member.events)
 
     assert send(1) == 1
+    await turns(1)
     assert send(1) == 1
     assert send(50) == 0
     await turns(1)
     assert len(member.events) == 50
     assert send(1) == 1
+
+
+async def test_single_messages_of_many_senders_are_passed_on_together() -> None:
+    """Otherwise, each of them would cost a packet, and a wake-up of every member."""
+    world, members = World(1), [Direct(pid) for pid in range(10, 20)]
+    for member in members:
+        world.groups[1].join_directly(G, member)
+    await world.run()
+    for _ in range(2):
+        members[0].events.clear()
+        for member in members:
+            world.senders[1].send_directly(G, member.pid, b"x")
+        assert len(members[0].events) <= 2
+        await turns(1)
+        assert len(members[0].events) == len(members)
 
 
 async def test_a_direct_message_waits_behind_earlier_senders() -> None:

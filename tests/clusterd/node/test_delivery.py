@@ -60,14 +60,37 @@ def test_an_awaited_message_is_delivered_before_it_is_sealed() -> None:
     node = memory.hosts[1].node
     node.groups.multicast(GROUP, 1, payload)
     node.send_group_messages(True, memory.now)
-    event = node.next_event()
     assert node.events_first and not node.endpoint.out
+    event = node.next_event()
     assert isinstance(event, GroupMessage) and event.payload == payload
     memory.process_output(1)
     assert not node.events_first
     memory.run(0.1)
     for other in (2, 3):
         assert [one.payload for one in memory.hosts[other].events if isinstance(one, GroupMessage)][-1] == payload
+
+
+def test_an_awaited_message_reaches_the_others_before_its_node_leaves() -> None:
+    """The node has to fetch the token first, and must not replace the message with its leave notice."""
+    memory = sending_cluster()
+    node = memory.hosts[2].node
+    node.groups.multicast(GROUP, 1, b"last")
+    node.send_group_messages(True, memory.now)
+    node.leave(memory.now)
+    memory.process_output(2)
+    memory.run(0.5)
+    for host in memory.hosts.values():
+        assert [one.payload for one in host.events if isinstance(one, GroupMessage)][-1] == b"last"
+
+
+def test_the_token_does_not_wait_for_many_deliveries() -> None:
+    """Even if the sender waits for the last of its messages, they are all sent first."""
+    memory = sending_cluster()
+    node = memory.hosts[1].node
+    for _ in range(10):
+        node.groups.multicast(GROUP, 1, b"many")
+    node.send_group_messages(True, memory.now)
+    assert not node.events_first
 
 
 def test_messages_that_nobody_awaits_are_sent_first() -> None:
