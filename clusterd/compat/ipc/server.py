@@ -12,6 +12,7 @@ import errno
 import os
 import socket
 import time
+from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -185,6 +186,7 @@ class Listener:
         self._loop = server._loop
         self._socket = sock
         self._connections: dict[int, Connection] = {}
+        self._answers: deque[Answer] = deque()  # those that wait for room in the socket; at most one per program
         self._loop.add_reader(sock, self._on_readable)
 
     def _on_readable(self) -> None:
@@ -227,15 +229,32 @@ class Listener:
         self._send(Answer(Kind.CLOSED, number))
 
     def _send(self, answer: Answer) -> None:
+        self._answers.append(answer)
+        if len(self._answers) == 1 and not self._send_answers():
+            self._loop.add_writer(self._socket, self._on_writable)
+
+    def _on_writable(self) -> None:
+        if self._send_answers():
+            self._loop.remove_writer(self._socket)
+
+    def _send_answers(self) -> bool:
+        """Send the waiting answers. Return False if the socket is full, because many programs have ended at once."""
         try:
-            self._socket.send(answer.encode())
-        except OSError:  # it has ended, or does not read although its buffer has room for hundreds of answers
+            while self._answers:
+                self._socket.send(self._answers[0].encode())
+                self._answers.popleft()
+        except BlockingIOError:
+            return False
+        except OSError:  # it has ended
+            self._answers.clear()
             self._loop.call_soon(self.close)
+        return True
 
     def close(self) -> None:
         if self._socket.fileno() < 0:
             return
         self._loop.remove_reader(self._socket)
+        self._loop.remove_writer(self._socket)
         self._socket.close()
         for connection in list(self._connections.values()):
             connection.close("")

@@ -12,8 +12,9 @@ import os
 import socket
 import struct
 from collections.abc import Iterable
+from dataclasses import replace
 
-from clusterd.compat.ipc.handover import Kind, Request
+from clusterd.compat.ipc.handover import Answer, Kind, Request
 from clusterd.compat.ipc.ring_files import ring_names
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.shared_files import SharedFiles
@@ -26,7 +27,8 @@ _AUTHENTICATE = -1
 _SHARED_MEMORY = 1
 _UCRED = struct.Struct("=iII")
 _NAME_LENGTH = 108
-_BACKLOG = 128
+_BACKLOG = 1024
+"""As many programs as the daemon serves. libqb does not wait for room in the backlog."""
 _MAX_WAITING = 32
 """Programs of one user that may wait at the same time, except for root. Every local user can connect."""
 _REFUSAL = 0.1
@@ -39,6 +41,8 @@ _LONGEST_NAME = 15
 """The kernel cuts the names of processes to this length."""
 _PAUSE = 0.05
 """Seconds between two questions to the daemon."""
+_REPEAT = 3600.0
+"""Seconds after which the same reason for a refusal is logged again."""
 
 
 class NameTaken(Exception):  # noqa: N818
@@ -83,7 +87,8 @@ class Acceptor:
         self._listening: list[socket.socket] = []
         self._number = 0
         self._waiting: dict[asyncio.Task[None], int] = {}  # the user of each waiting program
-        self._problem = ""
+        self._turn = asyncio.Lock()
+        self._logged: dict[str, float] = {}  # reason -> time
 
     def listen(self, services: Iterable[str]) -> None:
         """Listen for the programs of these services. Raises NameTaken."""
@@ -109,6 +114,7 @@ class Acceptor:
         credentials = credentials_of(sock)
         user = credentials.uid
         if user != 0 and list(self._waiting.values()).count(user) >= _MAX_WAITING:
+            self._report(service, credentials, "too many programs of its user are waiting")
             sock.close()
             return
         task = self._loop.create_task(self._admit(sock, service, credentials))
@@ -120,10 +126,13 @@ class Acceptor:
         with sock:
             try:
                 first = await asyncio.wait_for(self._loop.sock_recv(sock, _REQUEST.size), _FIRST_MESSAGE)
-                if len(first) != _REQUEST.size or _REQUEST.unpack(first)[:2] != (_AUTHENTICATE, _REQUEST.size):
-                    return
-                sock.send(await self._answer(sock, service, credentials))
-            except (OSError, TimeoutError):  # it has ended
+                if len(first) == _REQUEST.size and _REQUEST.unpack(first)[:2] == (_AUTHENTICATE, _REQUEST.size):
+                    sock.send(await self._answer(sock, service, credentials))
+                elif first:  # `clusterctl compat status` sends nothing
+                    self._report(service, credentials, "its first message is invalid")
+            except TimeoutError:
+                self._report(service, credentials, f"it has sent nothing for {_FIRST_MESSAGE:g} s")
+            except OSError:  # it has ended
                 return
 
     async def _answer(self, sock: socket.socket, service: str, credentials: Credentials) -> bytes:
@@ -131,31 +140,42 @@ class Acceptor:
         self._number = number = self._number + 1 & 0xFFFFFFFF
         request = Request(Kind.CHECK, number, credentials, service, process_name(credentials.pid))
         deadline = self._loop.time() + PATIENCE
-        while (result := await self._daemon.check(request)).error == errno.EAGAIN and self._loop.time() < deadline:
+        while (result := await self._hand_over(sock, request)).error == errno.EAGAIN and self._loop.time() < deadline:
             await asyncio.sleep(_PAUSE)
         if result.error:
             await asyncio.sleep(_REFUSAL)
             return encode_response(result.error)
-        files: list[int] = []
-        try:
-            files = self._files.create(number, service, result.max_message, credentials.uid, credentials.gid)
-            request = Request(Kind.SERVE, number, credentials, service, request.name)
-            self._daemon.serve(request, [sock.fileno(), *files])
-        except OSError as error:
-            self._files.remove(number)
-            self._report(f"{service}: {request.name} refused: {error.strerror or error}")
-            return encode_response(error.errno or errno.EAGAIN)
-        finally:
-            for file in files:
-                os.close(file)
-        self._problem = ""
         return encode_response(0, result.max_message, ring_names(self._files.directory(number), service))
 
-    def _report(self, problem: str) -> None:
-        """Log a problem once, until a program has been accepted."""
-        if problem != self._problem:
-            self._problem = problem
-            self._log.warning(problem)
+    async def _hand_over(self, sock: socket.socket, request: Request) -> Answer:
+        """Ask the daemon whether a program may connect. If it may, create its files and pass it to the daemon.
+
+        Programs take turns. So their messages cannot fill the socket to the daemon, and the limits on connections and
+        memory count all earlier programs.
+        """
+        number, process, files = request.number, request.credentials, list[int]()
+        async with self._turn:
+            result = await self._daemon.check(request)
+            try:
+                if not result.error:
+                    files = self._files.create(number, request.service, result.max_message, process.uid, process.gid)
+                    self._daemon.serve(replace(request, kind=Kind.SERVE), [sock.fileno(), *files])
+            except OSError as error:
+                self._files.remove(number)
+                self._report(request.service, process, error.strerror or str(error))
+                return replace(result, error=error.errno or errno.EAGAIN)
+            finally:
+                for file in files:
+                    os.close(file)
+        return result
+
+    def _report(self, service: str, process: Credentials, reason: str) -> None:
+        """Log that a program was refused, unless another one was recently refused for the same reason."""
+        now = self._loop.time()
+        if reason not in self._logged or now - self._logged[reason] >= _REPEAT:
+            self._logged[reason] = now
+            who = f"{process_name(process.pid)} (pid {process.pid}, uid {process.uid}, gid {process.gid})"
+            self._log.warning(f"{service}: {who} refused: {reason}")
 
 
 def credentials_of(sock: socket.socket) -> Credentials:
