@@ -11,8 +11,10 @@ import struct
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
+from clusterd.compat.corosync.cmap.service import Cmap
+from clusterd.compat.corosync.cmap.values import Kind
 from clusterd.compat.corosync.session import CorosyncSession, Request, error_of
-from clusterd.compat.corosync.shutdown import Shutdown
+from clusterd.compat.corosync.shutdown import TIMEOUT, Shutdown
 from clusterd.compat.ipc.messages import CsError, response
 from clusterd.compat.listener import config_copy
 from clusterd.compat.service import Client, Credentials
@@ -60,6 +62,15 @@ class Cfg:
             self.programs.log.warning(f"compat: cannot stop node {node} for {reason}: {error}")
             return error_of(error)
         return CsError.OK
+
+    def shutdown_timeout(self) -> float:
+        """Return the seconds for which a shutdown waits for answers. Like corosync, ignore a key of another type."""
+        cmap = self.programs.services.get("cmap")
+        value = cmap.settings.keys.get("cfg.shutdown_timeout") if isinstance(cmap, Cmap) else None
+        if value is None or value.kind is not Kind.UINT32:
+            return TIMEOUT
+        milliseconds: int = struct.unpack("=I", value.data)[0]
+        return milliseconds / 1000
 
     def addresses(self, node: NodeId) -> dict[LinkId, str]:
         """Return the IP address of a node on each link."""
@@ -115,7 +126,7 @@ class CfgSession(CorosyncSession):
     def _try_shutdown(self, message: bytes) -> bytes | Coroutine[Any, Any, bytes]:
         """u32 flags @16."""
         flags: int = struct.unpack_from("=I", message, 16)[0]
-        found = self._service.shutdown.request(self.client, flags)
+        found = self._service.shutdown.request(self.client, flags, self._service.shutdown_timeout())
         return response(9, found) if isinstance(found, CsError) else self._await_shutdown(found)
 
     async def _await_shutdown(self, outcome: Coroutine[Any, Any, CsError]) -> bytes:

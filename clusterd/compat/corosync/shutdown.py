@@ -17,7 +17,7 @@ from clusterd.compat.service import Client
 REGARDLESS, IMMEDIATE = 1, 2
 """Flags of a request: stop whatever the programs answer; stop without asking them."""
 TIMEOUT = 5.0
-"""Seconds for which a request waits for the answers."""
+"""Seconds for which a request waits for the answers, unless the key cfg.shutdown_timeout is set."""
 
 
 @dataclass(eq=False)
@@ -65,8 +65,11 @@ class Shutdown:
                 request.outcome.cancel()
             request.remove(client)
 
-    def request(self, client: Client, flags: int) -> CsError | Coroutine[Any, Any, CsError]:
-        """Stop this node if no program has to be asked. Otherwise, return a coroutine that waits for the answers."""
+    def request(self, client: Client, flags: int, timeout: float) -> CsError | Coroutine[Any, Any, CsError]:
+        """Stop this node if no program has to be asked. Otherwise, return a coroutine that waits for the answers.
+
+        timeout: seconds after which missing answers count as refusals.
+        """
         if flags != IMMEDIATE and self._request is not None:
             return CsError.EXIST
         asked = [tracker for tracker in self._trackers if tracker is not client]
@@ -75,7 +78,7 @@ class Shutdown:
         self._request = _Request(client, flags, asyncio.get_running_loop().create_future(), set(asked))
         for tracker in asked:
             self._ask(tracker)
-        return self._decide(self._request)
+        return self._decide(self._request, timeout)
 
     def answer(self, client: Client, agrees: bool) -> CsError:
         """Handle a program's answer to the present request."""
@@ -86,8 +89,8 @@ class Shutdown:
         request.remove(client)
         return CsError.OK
 
-    async def _decide(self, request: _Request) -> CsError:
-        done, _ = await asyncio.wait([request.outcome], timeout=TIMEOUT)
+    async def _decide(self, request: _Request, timeout: float) -> CsError:
+        done, _ = await asyncio.wait([request.outcome], timeout=timeout)
         if not done:
             for tracker in self._trackers:
                 self._ask(tracker, CsError.TIMEOUT)

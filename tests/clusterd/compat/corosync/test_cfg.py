@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import struct
+import time
 from pathlib import Path
 
 import pytest
 
 from clusterd.compat.corosync import shutdown
+from clusterd.compat.corosync.cmap.service import Cmap
 from clusterd.compat.ipc.messages import CsError
 from clusterd.compat.listener import config_copy
 from clusterd.control.errors import ConfigRefused
 from clusterd.node.stop_request import StopRequested
+from tests.clusterd.compat.corosync.cmap.requests import U32, set_key
 from tests.clusterd.compat.corosync.nodes import CompatNode, Program, settle
 from tests.clusterd.memory import MemoryCluster, config_text
 from transport.errors import NoQuorum
@@ -164,14 +167,17 @@ def test_a_tracker_that_ends_agrees(node: CompatNode):
     assert asyncio.run(run()) == (CsError.OK, b"")
 
 
-def test_a_missing_answer_counts_as_no(node: CompatNode, monkeypatch: pytest.MonkeyPatch):
-    """The trackers learn that the shutdown is cancelled."""
-    monkeypatch.setattr(shutdown, "TIMEOUT", 0.0)
+def test_a_missing_answer_counts_as_no(node: CompatNode):
+    """The trackers learn that the shutdown is cancelled. A key of cmap has the timeout in milliseconds."""
 
     async def run() -> tuple[int, bytes]:
+        node.programs.services["cmap"] = Cmap(node.programs)
+        node.connect("cmap").expect(0, set_key("cfg.shutdown_timeout", U32, struct.pack("=I", 20))[16:])
         program, one = node.connect("cfg"), tracker(node)
+        started = time.monotonic()
         program.send(SHUTDOWN, REQUEST)
         answer = await settle(program)
+        assert 0.02 <= time.monotonic() - started < shutdown.TIMEOUT
         errors = [struct.unpack_from("=i", event, 16)[0] for event in one.client.events]
         assert errors == [CsError.OK, CsError.TIMEOUT]
         return answer
