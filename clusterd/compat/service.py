@@ -65,6 +65,10 @@ class Client(Protocol):
         """
         ...
 
+    def report_invalid(self, message: bytes) -> None:
+        """Log that a request is unknown or malformed, but only the first one of a connection."""
+        ...
+
     def disconnect(self, reason: str) -> None:
         """Close the connection, and log the reason. `Session.close` is called later."""
         ...

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sys
 from collections.abc import Iterator
@@ -10,9 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.clusterd.compat.ipc import libqb
+from tests.live import bad_programs
 from tests.live.compat_hosts import compat_hosts, start_listeners, stop_listener
 from tests.live.hosts import NamespaceHost, wait
 from tests.live.join_site import client_of
+from tests.live.test_cpg import Program
 
 pytestmark = [
     pytest.mark.live,
@@ -68,6 +71,38 @@ def test_programs_connect_again_after_a_restart_of_clusterd(host: NamespaceHost)
     host.control_service("start")
     assert run_client(host, "0").split() == ["answered"]
     wait(lambda: host.run("find", "/dev/shm", "-type", "f").stdout == "")  # no files are left
+
+
+def test_bad_programs_are_logged_once_and_disturb_nobody(host: NamespaceHost) -> None:
+    """Each one runs twice. Meanwhile, another program stays in its group."""
+    witness = Program(host, "group")
+    witness.read_change(1)
+    host.run(sys.executable, "-m", "tests.live.bad_programs", *(2 * list(bad_programs.REASONS)))
+    log = host.run_line("cat /var/lib/clusterd/clusterd.log /var/log/clusterd-compat-*.log").stdout
+    for reason in (reason for reasons in bad_programs.REASONS.values() for reason in reasons):
+        assert len(re.findall(reason, log)) == 1, (reason, log)
+    assert "internal error" not in log
+    witness.command("send 1 7")
+    assert witness.read_until(lambda event: "message" in event)["message"][:2] == [1, 7]  # nothing of the dead ones
+    witness.command("exit")
+    wait(lambda: host.run("find", "/dev/shm", "-type", "f").stdout == "")
+
+
+def test_full_shared_memory_affects_only_new_programs(host: NamespaceHost) -> None:
+    """A connected program can still use all of its buffers. The others are refused, and the log has the reason once."""
+    witness = Program(host, "survivor")
+    witness.read_change(1)
+    host.run_line("mount -o remount,size=16M /dev/shm && ! cat /dev/zero >/dev/shm/filler")
+    for _ in range(2):
+        assert host.run("corosync-cpgtool", check=False).returncode > 0  # not killed by a signal
+    witness.command("send 3 900000")
+    for _ in range(3):
+        witness.read_until(lambda event: "message" in event)
+    assert "/dev/shm is almost full" in host.ctl("compat", "status", check=False).stdout
+    host.run("rm", "/dev/shm/filler")
+    assert "survivor" in host.run("corosync-cpgtool").stdout
+    assert host.run("cat", "/var/log/clusterd-compat-corosync.log").stdout.count("refused: a connection needs") == 1
+    witness.command("exit")
 
 
 @pytest.mark.skipif(shutil.which("dlm_controld") is None, reason="dlm_controld is not installed")

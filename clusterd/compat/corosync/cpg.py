@@ -114,6 +114,7 @@ class CpgSession:
         elif request := self._requests.get(ident):
             request(message)
         else:
+            self.client.report_invalid(message)
             self.client.respond(response(0, CsError.INVALID_PARAM))
         return True
 
@@ -192,6 +193,8 @@ class CpgSession:
     def _multicast(self, message: bytes) -> CsError | None:
         """Send a message. Return None if it has to wait until the ring accepts it."""
         payload = wire.read_multicast(message)
+        if payload is None:
+            self.client.report_invalid(message)
         if self._membership is None or payload is None:
             return CsError.NOT_EXIST
         return self._send(self._membership, payload, False)

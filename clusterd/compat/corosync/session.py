@@ -44,6 +44,7 @@ class CorosyncSession:
             return False
         request = self.requests.get(request_id(message))
         if request is None or len(message) < request.size:
+            self.client.report_invalid(message)
             self.client.respond(response(0, CsError.INVALID_PARAM))
             return True
         answer = request.answer(self, message)

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from clusterd.compat.ipc.messages import request_id
 from clusterd.compat.ipc.rings import OutputRing, RequestRing
 from clusterd.compat.service import Credentials, GroupSession, IpcService, Session
 from clusterd.control.server.time_budget import TimeBudget
@@ -44,6 +45,7 @@ class Connection:
     sock, files: the connected socket, and the descriptors of the rings' files. The connection closes them.
     budget:      the time that all programs share.
     defer:       calls its argument when the daemon has handled the events that arrived together.
+    on_invalid:  called with a description of the first invalid request.
     on_closed:   called once with the connection and the reason, which is empty if the program has disconnected.
 
     Raises OSError if the files are unusable. In that case, the caller closes them and the socket.
@@ -60,6 +62,7 @@ class Connection:
         budget: TimeBudget,
         defer: Callable[[Callable[[], None]], object],
         log: Log,
+        on_invalid: Callable[[str], None],
         on_closed: Callable[[Connection, str], None],
     ) -> None:
         self.service = service
@@ -73,6 +76,7 @@ class Connection:
         self._budget = budget
         self._defer = defer
         self._log = log
+        self._on_invalid: Callable[[str], None] | None = on_invalid
         self._on_closed = on_closed
         self._session: Session | None = None
         self._announced = 0  # requests that are in the ring
@@ -238,6 +242,11 @@ class Connection:
             self.disconnect(f"flow control failed: {error}")
 
     # -- the end -------------------------------------------------------------------------------------------------
+
+    def report_invalid(self, message: bytes) -> None:
+        report, self._on_invalid = self._on_invalid, None
+        if report is not None:
+            report(f"its request {request_id(message)} of {len(message)} bytes is invalid")
 
     def disconnect(self, reason: str) -> None:
         if not self.closed:

@@ -143,6 +143,7 @@ class IpcServer:
                 self._budget,
                 self._defer,
                 self._log,
+                lambda reason: self.report(request, f"refused: {reason}"),
                 ended,
             )
         except OSError as error:

@@ -103,6 +103,8 @@ class Pve2Session:
             data = self._answer(ident, message[REQUEST_HEADER:])
         except _Failed as failed:
             error = failed.number
+            if error in (errno.EINVAL, errno.ECHRNG):
+                self._client.report_invalid(message)
         except ClusterError as refused:
             error = next((number for kind, number in _ERRORS if isinstance(refused, kind)), errno.EAGAIN)
         self._client.respond(response(ident, -error, data))

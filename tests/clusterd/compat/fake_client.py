@@ -16,6 +16,7 @@ class FakeClient:
         self.flow_control = 0
         self.resumed = 0
         self.has_more_requests = False
+        self.invalid: list[bytes] = []
         self.disconnected = ""
 
     def respond(self, message: bytes) -> None:
@@ -29,6 +30,9 @@ class FakeClient:
 
     def set_flow_control(self, mode: int) -> None:
         self.flow_control = mode
+
+    def report_invalid(self, message: bytes) -> None:
+        self.invalid.append(message)
 
     def disconnect(self, reason: str) -> None:
         self.disconnected = reason

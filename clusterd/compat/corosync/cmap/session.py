@@ -88,6 +88,7 @@ class CmapSession:
     def receive(self, message: bytes) -> bool:
         size, handle = self._handlers.get(request_id(message), (0, None))
         if handle is None or len(message) < size:
+            self._client.report_invalid(message)
             self._client.respond(response(0, CsError.INVALID_PARAM))
         else:
             self._client.respond(handle(message))

@@ -454,6 +454,7 @@ async def test_invalid_requests_are_harmless() -> None:
     assert program.session.receive(cut)
     await world.run()
     assert program.events == [("message", 1, 10, b"x")]
+    assert program.client.invalid == [header(13, 16), header(-1, 16), cut]
     for ident, size in cpg_messages.SIZES.items():
         if size > 16:
             program.client.disconnected = ""

@@ -194,7 +194,9 @@ def test_a_program_that_has_ended_receives_nothing(node: CompatNode):
 
 @pytest.mark.parametrize(("ident", "body"), [(99, b""), (-1, b""), (TRACK, b""), (INITIALIZE_MODEL, b"\0\0")])
 def test_an_invalid_request_is_answered_with_an_error(node: CompatNode, ident: int, body: bytes):
-    assert node.connect("quorum").ask(ident, body) == (CsError.INVALID_PARAM, b"")
+    program = node.connect("quorum")
+    assert program.ask(ident, body) == (CsError.INVALID_PARAM, b"")
+    assert len(program.client.invalid) == 1
 
 
 def test_an_unknown_model_is_refused(node: CompatNode):
