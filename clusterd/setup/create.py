@@ -16,7 +16,7 @@ from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.setup import audit, certificate_renewal, guests, new_config
-from clusterd.setup.migration import programs
+from clusterd.setup.migration import old_config, programs
 from clusterd.setup.new_config import NewCluster
 from clusterd.setup.processes import service
 from clusterd.setup.processes.service import ReportStep, Started
@@ -65,7 +65,7 @@ def create_cluster(place: NodePaths, new: NewCluster, report: ReportStep) -> Sta
     found, alone = find_same_cluster(place, new.cluster), standalone_config(place)
     was_running = found is not None and service.running_pid(place) is not None
     if found is None:
-        check_no_pacemaker(place)
+        check_no_corosync_cluster(place)
         place.make_directories()
         if alone is not None:
             service.stop(place)
@@ -100,11 +100,18 @@ def create_cluster(place: NodePaths, new: NewCluster, report: ReportStep) -> Sta
     return started
 
 
-def check_no_pacemaker(place: NodePaths) -> None:
-    """Raise Conflict if Pacemaker runs on corosync here. A new cluster would stop both, with all resources."""
-    if place.is_default and programs.is_running(programs.COROSYNC) and programs.is_running(programs.PACEMAKER):
-        hint = "run `clusterctl import` to move its cluster, or stop it first: systemctl stop pacemaker corosync"
-        raise Conflict("Pacemaker is running on corosync on this host", hint)
+def check_no_corosync_cluster(place: NodePaths) -> None:
+    """Raise Conflict if corosync serves a cluster or Pacemaker here. clusterd would take its ports or stop it.
+
+    Debian's package starts corosync as a single node on loopback. That is not a cluster.
+    """
+    if not place.is_default or not programs.is_running(programs.COROSYNC):
+        return
+    hint = "run `clusterctl import` to move its cluster, or stop it first: systemctl stop"
+    if programs.is_running(programs.PACEMAKER):
+        raise Conflict("Pacemaker is running on corosync on this host", f"{hint} pacemaker corosync")
+    if not old_config.is_package_default():
+        raise Conflict("this host is in a running cluster of corosync", f"{hint} corosync")
 
 
 def _report_leftovers(place: NodePaths, node: str, report: ReportStep) -> None:

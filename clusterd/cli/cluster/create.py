@@ -29,7 +29,7 @@ def create(context: CommandContext) -> int:
     _lock = None if context["dry-run"] else resume.lock_host_files(where)  # held until this process exits
     if (present := create.find_same_cluster(where, context["NAME"])) is not None:
         return _complete(context, where, present)
-    create.check_no_pacemaker(where)
+    create.check_no_corosync_cluster(where)
     node, alone = create.host_name(), create.standalone_config(where)
     if alone is not None and context["nodeid"] not in (None, alone.me):
         raise UsageError(f"this host's files belong to node id {alone.me}", "omit --nodeid")

@@ -145,6 +145,7 @@ def add(context: CommandContext) -> int:
     name, swap = names.node_name(create.host_name()), FileSwap(where)
     if not swap.pending and (present := create.cluster_config(where)) is not None:
         return _already_member(context, present, invited.address)
+    create.check_no_corosync_cluster(where)
     secret = _secret(context, invited.address, invited.port)  # before taking the lock, because users may take a while
     if not context["dry-run"]:
         swap = resume.lock_host_files(where)

@@ -112,6 +112,7 @@ def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
     swap: this host's files, which this process must have locked.
     If a step fails, everything is rolled back, and its error is raised.
     """
+    create.check_no_corosync_cluster(place)
     identity = os.urandom(authkey.IDENTITY)
     draft = ConfigDraft(host.config)
     amend.set_node(draft, host.id, "identity", authkey.public_half(identity).hex())

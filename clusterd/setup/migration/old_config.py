@@ -50,8 +50,7 @@ def check(text: bytes) -> ClusterConfig:
         ids = [int(amend.last_value(one, "nodeid", "0")) for one in nodes]
         if not all(ids):
             raise BadArgument("every node needs a nodeid")
-        addresses = {key.value for one in nodes for key in one.keys if key.name.endswith("_addr")}
-        host = NodeSelector(hostname=socket.gethostname(), addresses=resolver.find_local(addresses))
+        host = NodeSelector(hostname=socket.gethostname(), addresses=resolver.find_local(_addresses(text)))
         found = load_config(convert(text, {node: f"{node:064x}" for node in ids}), host)
     except (ConfigError, BadArgument, ValueError) as error:
         reason = error.problems[0].sentence if isinstance(error, ConfigError) else str(error)
@@ -61,6 +60,20 @@ def check(text: bytes) -> ClusterConfig:
         hint = "remove it first, then run clusterctl qdevice setup after the import"
         raise Conflict("the cluster has a quorum device, which needs new certificates", hint)
     return found
+
+
+def is_package_default() -> bool:
+    """Return True if corosync is configured as by Debian's package: its only address is on loopback."""
+    try:
+        return _addresses(CONFIG.read_bytes()) == {"127.0.0.1"}
+    except (OSError, ConfigError):
+        return False
+
+
+def _addresses(text: bytes) -> set[str]:
+    """Return the addresses of all nodes. Raises ConfigError."""
+    nodes = ConfigDraft(text).sections("nodelist", "node")
+    return {key.value for one in nodes for key in one.keys if key.name.endswith("_addr")}
 
 
 def convert_back(current: bytes, original: bytes) -> bytes:

@@ -13,7 +13,8 @@ from clusterd.config import authkey
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.setup import create, new_config
-from clusterd.setup.migration import programs
+from clusterd.setup.migration import old_config, programs
+from clusterd.setup.migration.programs import COROSYNC, PACEMAKER, Program
 from clusterd.setup.names import LinkAddress
 from clusterd.setup.new_config import NewCluster
 from clusterd.setup.processes import service
@@ -80,13 +81,28 @@ def test_a_renamed_node_is_still_in_its_cluster(tmp_path: Path, monkeypatch: pyt
     assert create.find_same_cluster(place(tmp_path), "prod") is found
 
 
-def test_a_cluster_of_pacemaker_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The services of corosync would be replaced, and its other nodes would fence this host."""
-    running = {programs.COROSYNC}
+@pytest.mark.parametrize(
+    ("running", "addresses", "reason"),
+    [
+        ({COROSYNC}, ["127.0.0.1"], ""),  # as Debian's package starts it
+        (set(), ["10.0.0.1", "10.0.0.2"], ""),
+        ({COROSYNC, PACEMAKER}, ["127.0.0.1"], "Pacemaker is running"),
+        ({COROSYNC}, ["10.0.0.1"], "running cluster of corosync"),
+        ({COROSYNC}, ["10.0.0.1", "10.0.0.2"], "running cluster of corosync"),
+    ],
+)
+def test_a_cluster_of_corosync_is_not_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: set[Program], addresses: list[str], reason: str
+) -> None:
+    """The services of corosync would be replaced, and its other nodes would lose or fence this host."""
     monkeypatch.setattr(programs, "is_running", running.__contains__)
+    monkeypatch.setattr(old_config, "CONFIG", tmp_path / "corosync.conf")
+    nodes = "".join(f"node {{\nring0_addr: {address}\n}}\n" for address in addresses)
+    old_config.CONFIG.write_text(f"nodelist {{\n{nodes}}}\n")
     where = node_paths(None, None, DEFAULT_SOCKET)
-    create.check_no_pacemaker(where)  # the package of corosync starts it, without a cluster
-    running.add(programs.PACEMAKER)
-    with pytest.raises(Conflict, match="Pacemaker is running") as refused:
-        create.check_no_pacemaker(where)
+    if not reason:
+        create.check_no_corosync_cluster(where)
+        return
+    with pytest.raises(Conflict, match=reason) as refused:
+        create.check_no_corosync_cluster(where)
     assert "clusterctl import" in refused.value.hint
