@@ -186,7 +186,6 @@ class _Loader:
         self._without_effect(totem_at, totem, _NO_EFFECT_TOTEM)
         self._without_effect(quorum_at, quorum, {"votes", "leaving_timeout"})
         self._without_effect(device_at, device, {"master_wins"})
-        self._without_effect(self.root.merged("logging"), logging, {"to_logfile", "logfile"})
         arbiter = device_options(device, net, heuristics, device_at, len(nodes), self.problems, self.warnings)
         if arbiter and quorum.wait_for_all:
             self._warn(quorum_at, "wait_for_all", "wait_for_all has no effect with an arbiter, which replaces it")

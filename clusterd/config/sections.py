@@ -227,6 +227,11 @@ class DeviceHeuristics(SectionModel):
 
 
 class Logging(SectionModel):
+    """The `logging` section, in which only debug has an effect.
+
+    The other keys are accepted without a warning, because Debian's package and pcs write them into every file.
+    """
+
     debug: _Debug = "off"
     to_stderr: Switch = True
     to_syslog: Switch = True

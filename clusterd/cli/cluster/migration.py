@@ -72,5 +72,6 @@ def _closing_note(target: Stack, cluster: str, changed: bool) -> str:
     lines = ["", f"Cluster {cluster} now uses {target}."]
     if target == "clusterd":
         lines += ["  clusterctl status           show the state of the cluster"]
+        lines += ["  journalctl -u clusterd      show the log, which is not written to corosync's logfile"]
         lines += ["  clusterctl import --undo    go back to corosync, on all nodes"]
     return "\n".join(lines)

@@ -46,6 +46,14 @@ def test_clusterd_accepts_the_converted_file() -> None:
     assert b"# written by pcs" in found.text
 
 
+def test_the_usual_logging_settings_cause_no_warnings() -> None:
+    """Debian's package and pcs write these keys, so nobody has chosen them."""
+    keys = "fileline: off", "to_stderr: yes", "to_logfile: yes", "logfile: /var/log/corosync.log", "timestamp: on"
+    lines = "logging {", *keys, "logger_subsys {", "subsys: QUORUM", "debug: off", "}", "}", ""
+    found = load_config(old_config.convert(OLD + "\n".join(lines).encode(), KEYS), NodeSelector(id=2))
+    assert found.warnings == ()
+
+
 def test_corosync_gets_its_own_file_back() -> None:
     assert old_config.convert_back(old_config.convert(OLD, KEYS), OLD) == OLD
 
