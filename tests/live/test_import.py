@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
 import re
+import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
 
 from tests.live import corosync_peers
+from tests.live.arbitrated import create_cluster
 from tests.live.hosts import NamespaceHost, hosts, run_parallel, wait
 from tests.live.join_site import CUTTING
 from tests.share import share
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.turn(4, seconds=120),
+    pytest.mark.turn(4, seconds=200),
     pytest.mark.timeout(300),
     pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
 ]
@@ -116,6 +119,9 @@ database.commit()
 def test_a_cluster_of_corosync_moves_to_clusterd_and_back(members: list[NamespaceHost]) -> None:
     """Names, ids, addresses and votes stay the same. corosync gets its own file back, byte for byte."""
     before = members[0].run("cat", "/etc/corosync/corosync.conf").stdout
+    for words in (("create", "new"), ("add", members[1].address())):
+        (refusal,) = members[0].ctl(*words, check=False).stderr.splitlines()
+        assert "running cluster of corosync" in refusal and "clusterctl import" in refusal
     for done in run_everywhere(members):
         assert "Cluster office now uses clusterd." in done.stdout
     assert not any(host.run("pgrep", "-x", "corosync", check=False).stdout for host in members)
@@ -125,6 +131,7 @@ def test_a_cluster_of_corosync_moves_to_clusterd_and_back(members: list[Namespac
         (12, "hp2", 2, True),
         (13, "hp3", 1, True),
     ]
+    assert "no effect" not in members[0].ctl("status").stdout
     assert "already uses clusterd; nothing was changed" in members[1].ctl("import").stdout
     for done in run_everywhere(members, "--undo"):
         assert "Cluster office now uses corosync." in done.stdout
@@ -153,13 +160,17 @@ print(json.dumps({name: (data or b"").decode("latin-1") for name, data in rows})
 """
 
 
+def provide_pmxcfs(host: NamespaceHost, tree: Mapping[str, bytes | None], version: int) -> None:
+    """Create the database of pmxcfs, and start a process with its name."""
+    host.run_line("mkdir -p /var/lib/pve-cluster; printf '#!/bin/sh\nsleep 999' > /usr/local/bin/pmxcfs")
+    host.run_line("chmod +x /usr/local/bin/pmxcfs; setsid pmxcfs >/dev/null 2>&1 &")
+    host.run(sys.executable, "-c", PMXCFS_TREE, str(version), stdin=repr(tree))
+
+
 def test_the_files_of_pmxcfs_move_along(members: list[NamespaceHost]) -> None:
     """The newest files win, as with pmxcfs. On the way back, it gets what has changed meanwhile."""
     for host, version in zip(members, (20, 22, 21), strict=True):
-        host.run_line("mkdir -p /var/lib/pve-cluster; printf '#!/bin/sh\nsleep 999' > /usr/local/bin/pmxcfs")
-        host.run_line("chmod +x /usr/local/bin/pmxcfs; setsid pmxcfs >/dev/null 2>&1 &")
-        tree = {**TREE, "newest": host.name.encode()}
-        host.run(sys.executable, "-c", PMXCFS_TREE, str(version), stdin=repr(tree))
+        provide_pmxcfs(host, {**TREE, "newest": host.name.encode()}, version)
     run_everywhere(members)
     first, second, _ = members
     wait(
@@ -185,7 +196,7 @@ def test_a_killed_import_continues_or_is_undone(members: list[NamespaceHost], tm
     """Wherever the command is killed on one node, the others wait. All nodes can then continue or go back."""
     killed, *others = members
     before = killed.run("cat", "/etc/corosync/corosync.conf").stdout
-    for step in share(range(1, 100), 8):
+    for step in share(range(1, 100), 9):
         waiting = [host.start_command("clusterctl", "import", "--yes") for host in others]
         killed.environment = {"PYTHONPATH": CUTTING, "CUT_AT": str(step), "CUT_COUNT": str(tmp_path / "steps")}
         done = run_import(killed, check=False)
@@ -206,6 +217,41 @@ def test_a_killed_import_continues_or_is_undone(members: list[NamespaceHost], tm
             break
 
 
+@pytest.mark.timeout(1200)
+def test_a_killed_way_back_continues_or_is_reversed(members: list[NamespaceHost], tmp_path: Path) -> None:
+    """Wherever `import --undo` is killed on one node, all nodes can continue or return to clusterd. No file is lost."""
+    killed, *others = members
+    before = killed.run("cat", "/etc/corosync/corosync.conf").stdout
+    for host in members:
+        provide_pmxcfs(host, {"corosync.conf": before.encode()}, 20)
+    run_everywhere(members)
+    for step, continues in share(list(itertools.product(range(1, 100), (True, False))), 9):
+        content = f"before step {step}, {continues}"
+        killed.ctl("fs", "put", "written", "-", stdin=content)
+        waiting = [host.start_command("clusterctl", "import", "--yes", "--undo") for host in others]
+        killed.environment = {"PYTHONPATH": CUTTING, "CUT_AT": str(step), "CUT_COUNT": str(tmp_path / "steps")}
+        done = run_import(killed, "--undo", check=False)
+        killed.environment = {}
+        assert done.returncode in (0, -signal.SIGKILL), done
+        if continues:
+            run_import(killed, "--undo")
+            assert [command.wait(200) for command in waiting] == [0, 0]
+            assert all(is_corosync_whole(host, 3) for host in members)
+            assert killed.run("cat", "/etc/corosync/corosync.conf").stdout == before
+            assert json.loads(killed.run(sys.executable, "-c", READ_DATABASE).stdout)["written"] == content
+        else:
+            for host in others:
+                host.run("pkill", "-KILL", "-f", "import --yes", check=False)
+        for command in waiting:
+            command.communicate()
+        run_everywhere(members)
+        for host in members:
+            assert not host.run("pgrep", "-x", "corosync", check=False).stdout
+            assert host.ctl("fs", "cat", "written").stdout == content
+        if done.returncode == 0:
+            break
+
+
 def test_the_way_back_works_without_a_dead_node(members: list[NamespaceHost]) -> None:
     """The others have quorum without it. After its repair, it joins them with the same command."""
     run_everywhere(members)
@@ -216,3 +262,16 @@ def test_the_way_back_works_without_a_dead_node(members: list[NamespaceHost]) ->
     dead.power_on()
     run_everywhere(members, "--undo")
     assert all(is_corosync_whole(host, 3) for host in members)
+
+
+def test_the_corosync_of_a_new_installation_is_no_obstacle(tmp_path: Path) -> None:
+    """Debian's package starts a single node on loopback. Such hosts can create and join a cluster."""
+    with hosts(tmp_path, ["hp1", "hp2"]) as made:
+        for host in made:
+            alone = NODE.format(name="node1", id=1, address="127.0.0.1", votes=1)
+            write_corosync_files([host])
+            host.run("tee", "/etc/corosync/corosync.conf", stdin=CONFIG.replace("NODES", alone))
+            host.run("corosync")
+            wait(lambda host=host: is_corosync_whole(host, 1))
+        create_cluster("prod", made)
+        assert len(json.loads(made[1].ctl("quorum", "--json").stdout)["members"]) == 2

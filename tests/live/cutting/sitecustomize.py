@@ -30,6 +30,7 @@ STEPS = (
     ("clusterd.setup.migration.programs", None, "stop"),
     ("clusterd.setup.migration.programs", None, "start"),
     ("clusterd.setup.migration.old_config", None, "write"),
+    ("clusterd.setup.migration.pmxcfs_database", None, "write_entries"),
     ("clusterd.setup.leave", None, "_stand_alone"),
     ("clusterd.setup.leave", None, "_forget_secrets"),
     ("clusterd.setup.certificate_renewal", None, "renew_certificates"),
