@@ -18,9 +18,12 @@ from clusterd.client import Client, ClientError, NoDaemon, OutcomeUnknown
 from clusterd.control.responses.status import Quorum
 from clusterd.lab import actions, layout
 from tests.all import HISTORY
+from tests.live import cpg_program
 from tests.live.cluster import Cluster, Row, Writer, check_written, clusterctl, eventually
+from tests.live.hosts import hosts
 from tests.live.local_mode import run_locally
 from tests.live.previous_version import COMMIT, FORMER_LEVEL, MARK, OtherVersion
+from tests.live.test_cpg import LARGE, Program
 
 pytestmark = pytest.mark.live
 
@@ -177,6 +180,36 @@ def test_new_features_do_not_disturb_an_older_member(former: OtherVersion, clust
         client.put("still", b"here")
     cluster.wait_equal()
     assert cluster.ring() == ring
+
+
+@pytest.mark.turn(4)
+@pytest.mark.skipif(os.geteuid() != 0 or not cpg_program.NAME, reason="needs root and libcpg")
+def test_a_program_of_corosync_runs_while_the_others_are_upgraded(
+    former: OtherVersion, cluster: Cluster, tmp_path: Path
+) -> None:
+    """It stays connected and quorate. Members on older nodes receive its messages, except those in fragments."""
+    upgrade(former, cluster, 1)
+    cluster.wait_complete()
+    (tmp_path / "hosts").mkdir()
+    with hosts(tmp_path / "hosts", ["n1"]) as (host,):
+        listener = host.start_command("sh", "-c", f"clusterd-compat corosync --socket {cluster.lab.socket(1)} 2>&1")
+        assert listener.stdout is not None and "accepting programs" in listener.stdout.readline()
+        program = Program(host, "group")
+        program.read_change(1)
+        for node in (2, 3):
+            with cluster.client(node) as client:
+                events = client.join_group("group")
+                next(events)
+                program.read_change(1, node)
+                program.command(f"send 1 {LARGE}\nsend 1 2")
+                assert next(data for event in events for _, _, data in event["messages"]) == b"0 "
+                client.send_group("group", [b"reply"])
+                program.read_until(lambda event, node=node: event.get("message", [])[:2] == [node, 5])
+                events.close()
+            upgrade(former, cluster, node)
+            program.read_ring(1, 5 - node)
+            program.read_ring(1, 2, 3)
+            assert "Quorate:          Yes" in host.run("corosync-quorumtool", "-s").stdout
 
 
 def change_token_timeout(cluster: Cluster, at: int, token: int) -> Row:
