@@ -53,14 +53,21 @@ class ToClusterd(HostChangeover):
             if not place.identity.exists():
                 place.write(place.identity, os.urandom(authkey.IDENTITY))
             identity = authkey.public_half(authkey.read_identity(place.identity)).hex()
-        # clusterd may change corosync.conf as soon as it runs.
-        text = (old_config.ORIGINAL if self.is_cleared() else old_config.CONFIG).read_bytes()
         self.lockstep.add_facts(
             identity=identity,
             version=__version__,
-            config=hashlib.sha256(with_version(text, 0)).hexdigest(),
+            config=hashlib.sha256(with_version(self._read_old_config(), 0)).hexdigest(),
             tree=pmxcfs_database.read_version(pmxcfs_database.PATH),
         )
+
+    def _read_old_config(self) -> bytes:
+        """Return corosync's configuration. clusterd-compat overwrites its file as soon as clusterd runs."""
+        if self.is_cleared():
+            return old_config.ORIGINAL.read_bytes()
+        current = create.cluster_config(self.place)
+        if current is None:
+            return old_config.CONFIG.read_bytes()
+        return old_config.convert_back(current.text, old_config.ORIGINAL.read_bytes())  # as `stop_clusterd` will
 
     def check(self) -> None:
         if not self.interrupted:
