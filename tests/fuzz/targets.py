@@ -35,6 +35,7 @@ NAMES = {
     "mount": "formats",
     "rings": "programs",
     "pve2": "programs",
+    "corosync": "corosync_requests",
 }
 """Target -> the module of this package that has a function with the same name."""
 
