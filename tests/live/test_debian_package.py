@@ -196,6 +196,7 @@ def test_pacemaker_on_a_node(packages: Path, tmp_path: Path) -> None:
         host.run("systemctl", "disable", "--now", "corosync")  # pcs runs this, too
         assert main_pid(host, "pacemaker") == "0"
         assert is_complete(host)
+        assert host.run("systemctl", "is-enabled", "clusterd").stdout == "enabled\n"
         host.run("clusterctl", "stop")
         host.run("clusterctl", "start")
         assert (main_pid(host, "corosync"), is_complete(host)) == ("0", True)
@@ -205,13 +206,21 @@ def test_pacemaker_on_a_node(packages: Path, tmp_path: Path) -> None:
         assert (main_pid(host, "pacemaker"), main_pid(host, "corosync")) == ("0", "0")
         host.run("apt-get", "remove", "--yes", "clusterd-compat", timeout=120)
         assert "/usr/sbin/corosync" in host.run("systemctl", "cat", "corosync").stdout
+        assert not has_corosync_started(host)
+        host.run("systemctl", "start", "corosync", check=False)  # its configuration may be unusable
+        wait(lambda: has_corosync_started(host))
+
+
+def has_corosync_started(host: NamespaceHost) -> bool:
+    """Return True if corosync's daemon has ever logged a line on this host."""
+    return bool(host.run("journalctl", "--quiet", "--identifier=corosync").stdout)
 
 
 def check_pacemaker(host: NamespaceHost) -> None:
-    """Check that Pacemaker runs on clusterd, and that corosync's daemon does not run."""
+    """Check that Pacemaker runs on clusterd, and that corosync's daemon has never started."""
     wait(lambda: "crmd" in host.run("clusterctl", "compat", "status", check=False).stdout, 120)
     assert "Quorate:          Yes" in host.run("corosync-quorumtool", "-s").stdout
-    assert host.run("pgrep", "-x", "corosync", check=False).stdout == ""
+    assert not has_corosync_started(host)
 
 
 def main_pid(host: NamespaceHost, unit: str) -> str:
