@@ -59,6 +59,7 @@ def host(tmp_path: Path) -> Iterator[NamespaceHost]:
         provide_program(made, tmp_path / "programs")
         with boot_systemd(made) as inside:
             inside.run("tee", "/etc/systemd/system/client.service", stdin=CLIENT)
+            inside.run("systemctl", "start", "corosync")  # as its package does
             inside.run(f"{PROGRAM}/bin/clusterctl", "install", "--compat")
             inside.run(CTL, "create", "prod")
             inside.run("systemctl", "enable", "--now", "corosync", "pve-cluster")

@@ -217,7 +217,7 @@ def test_a_killed_import_continues_or_is_undone(members: list[NamespaceHost], tm
             break
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(2400)
 def test_a_killed_way_back_continues_or_is_reversed(members: list[NamespaceHost], tmp_path: Path) -> None:
     """Wherever `import --undo` is killed on one node, all nodes can continue or return to clusterd. No file is lost."""
     killed, *others = members

@@ -71,7 +71,7 @@ def test_status_commands(cluster: Pacemaker) -> None:
     for command in ("crm_mon -1", "crm status", "pcs status"):
         shown = host.run_line(command).stdout
         assert "partition with quorum" in shown and "Online: [ n1 n2 n3 ]" in shown, shown
-    for command in ("pcs status corosync", "pcs quorum status"):
+    for command in ("pcs status corosync", "pcs quorum status", "crm corosync status quorum"):
         shown = host.run_line(command).stdout
         assert all(f" n{number}" in shown for number in (1, 2, 3)), shown
     assert "10.100.0.1" in host.run_line("crm corosync status").stdout
@@ -83,6 +83,12 @@ def test_the_token_timeout_suits_pacemaker(cluster: Pacemaker) -> None:
     wait(lambda: "3650 ms (Pacemaker can fence silent nodes)" in host.ctl("status").stdout)
     text = host.ctl("fs", "cat", "corosync.conf").stdout
     assert text.count("token: 3000") == 1
+
+
+def test_pcs_reloads_the_configuration(cluster: Pacemaker) -> None:
+    host = cluster.hosts[0]
+    wait(lambda: "token: 3000" in host.run("cat", "/etc/corosync/corosync.conf").stdout)
+    assert "Corosync reloaded" in host.run_line("pcs cluster reload corosync 2>&1").stdout
 
 
 def test_pauses_fence_nobody(cluster: Pacemaker) -> None:

@@ -28,6 +28,14 @@ def test_each_change_of_an_observed_file_is_counted_once() -> None:
     assert versions.files["priv/acme/plugins.cfg"] == 1
 
 
+def test_files_of_proxmox_ve_8_have_counters() -> None:
+    """Version 9 no longer has these files. Without a counter, version 8 reads them again for each request."""
+    paths = "priv/ipam.db", "priv/macs.db", "sdn/fabrics/openfabric.cfg", "sdn/fabrics/ospf.cfg"
+    versions = ChangeCounters()
+    versions.on_changes([change("put", path) for path in paths])
+    assert [versions.files[path] for path in paths] == [1] * 4
+
+
 def test_replaced_tree_increments_all_counters() -> None:
     """A resync increments every counter by one."""
     versions = ChangeCounters()
