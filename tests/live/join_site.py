@@ -33,8 +33,11 @@ class JoinSite:
     def __init__(self, made: list[NamespaceHost], place: Path) -> None:
         self.member, self.host, self.other, *self.more = made
         self.count, self.held = place / "steps", place / "steps.held"
+        self.patient = place / "patient"
+        """While this file exists, joins have their real deadline instead of PATIENCE."""
+        deadline = {"CLUSTERD_JOIN_PATIENCE": str(PATIENCE), "CLUSTERD_JOIN_PATIENT": str(self.patient)}
         for host in made:
-            host.environment = {"PYTHONPATH": CUTTING, "CLUSTERD_JOIN_PATIENCE": str(PATIENCE)}
+            host.environment = {"PYTHONPATH": CUTTING, **deadline}
         self.member.ctl("create", "prod")
         self.token = self.new_token()
         self.verdicts = place / "verdicts"

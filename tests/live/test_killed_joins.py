@@ -19,7 +19,7 @@ import pytest
 from clusterd.client import ClientError
 from tests.live.hosts import NamespaceHost, wait
 from tests.live.join_site import PATIENCE, SHARE, START, JoinSite, client_of, make_site
-from tests.share import share
+from tests.share import share, whole
 
 pytestmark = [
     pytest.mark.live,
@@ -66,6 +66,13 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinSite]:
         yield site
 
 
+@pytest.fixture(autouse=True)
+def _real_deadline(site: JoinSite) -> None:
+    """Shorten the deadline only after a failure. On a busy machine, a daemon needs longer than that to start."""
+    site.patient.touch()
+
+
+@pytest.mark.timeout(600 if whole() else 120)
 def test_a_killed_join_is_rolled_back(site: JoinSite):
     """Wherever `add` is killed, both sides are unchanged or the host is a node, and the member never loses quorum."""
     host, steps, joined, status = site.host, 0, 0, -9
@@ -92,6 +99,13 @@ def test_a_killed_join_is_rolled_back(site: JoinSite):
 def unplug_host(site: JoinSite) -> None:
     """Disconnect the joining host from the others."""
     site.host.run("ip", "link", "set", "eth0", "down")
+
+
+def unplug_new_daemon(site: JoinSite) -> None:
+    """Disconnect the host, and wait until its daemon has noticed. Otherwise, the command could request the vote."""
+    unplug_host(site)
+    with client_of(site.host) as one:
+        wait(lambda: not one.status()["quorum"]["quorate"])
 
 
 def plug_host_in(site: JoinSite) -> None:
@@ -122,7 +136,7 @@ FAILURES = (
     ("HttpsClient.post", unplug_host, plug_host_in, True),
     ("FileSwap.move_old_files", unplug_host, plug_host_in, False),
     ("HttpsClient.post", kill_web, start_web, True),
-    ("service.start", unplug_host, plug_host_in, False),
+    ("service.start", unplug_new_daemon, plug_host_in, False),
     ("service.start", kill_new_daemon, do_nothing, True),
 )
 
@@ -133,6 +147,7 @@ def test_a_join_is_rolled_back_after_any_failure(site, step, fail, repair, at_on
     before = state_of(site.host)
     adding = site.start_join(site.host, step)
     fail(site)
+    site.patient.unlink()
     status, output = site.finish(adding)
     assert status != 0, output
     repair(site)
@@ -161,6 +176,7 @@ def test_a_power_failure_during_a_join_is_resolved(site: JoinSite, step: str):
     before = state_of(host)
     adding = site.start_join(host, step)
     host.power_off()
+    site.patient.unlink()
     site.finish(adding)
     host.restart()
     host.ctl("start", check=False)
@@ -176,6 +192,7 @@ def test_a_power_failure_during_a_join_is_resolved(site: JoinSite, step: str):
 def test_a_join_with_a_full_disk_changes_nothing(site: JoinSite):
     """A join that fails because the host's disk is full changes neither side."""
     host, place = site.other, "/var/lib/clusterd"
+    site.patient.unlink()
     host.run("sh", "-c", f"mkdir -p {place}; mount -t tmpfs -o size=64k tmpfs {place}")
     try:
         before = state_of(host)

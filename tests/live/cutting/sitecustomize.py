@@ -4,6 +4,7 @@ CUT_AT=N          kill this process, but none that it starts, after its N-th ste
 CUT_AT=NAME       wait after the first step of this name until FILE.held is removed
 CUT_COUNT=FILE    write the names of all steps to this file
 CLUSTERD_JOIN_PATIENCE=S   remove a host that does not become a member after S seconds instead of a minute
+CLUSTERD_JOIN_PATIENT=FILE but not while this file exists
 """
 
 from __future__ import annotations
@@ -78,9 +79,26 @@ def install_interrupter(at: str, count: Path) -> None:
         )
 
 
+class Deadline(float):
+    """The real deadline of a join. In sums and comparisons, it is the shorter one unless the test's file exists."""
+
+    def _seconds(self) -> float:
+        is_real = Path(os.environ["CLUSTERD_JOIN_PATIENT"]).exists()
+        return float(self) if is_real else float(os.environ["CLUSTERD_JOIN_PATIENCE"])
+
+    def __radd__(self, other: float) -> float:
+        return other + self._seconds()
+
+    def __gt__(self, other: float) -> bool:
+        return self._seconds() > other
+
+    def __le__(self, other: float) -> bool:
+        return self._seconds() <= other
+
+
 if "CLUSTERD_JOIN_PATIENCE" in os.environ:
     from clusterd.admission import admission
 
-    admission.JOIN_DEADLINE = float(os.environ["CLUSTERD_JOIN_PATIENCE"])
+    admission.JOIN_DEADLINE = Deadline(admission.JOIN_DEADLINE)
 if "CUT_AT" in os.environ:
     install_interrupter(os.environ.pop("CUT_AT"), Path(os.environ.pop("CUT_COUNT")))
