@@ -13,7 +13,7 @@ apt-get update -qq
 apt-get install -y -qq --no-install-recommends -o DPkg::Lock::Timeout=300 "$@" >/dev/null
 for package in "$@"; do
     case $package in
-    corosync | corosync-notifyd | corosync-qdevice | corosync-qnetd | pacemaker | prometheus | prometheus-hacluster-exporter | rrdcached)
+    corosync | corosync-notifyd | corosync-qdevice | corosync-qnetd | ctdb | pacemaker | prometheus | prometheus-hacluster-exporter | rrdcached)
         service=$package
         ;;
     pcs) service="pcsd pcsd-ruby" ;;

@@ -11,7 +11,7 @@ for pair in systemctl:systemd nft:nftables ip:iproute2 ps:procps strace:strace f
     promtool:prometheus chromium:chromium \
     sshd:openssh-server ssh:openssh-client corosync:corosync corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd \
     rrdcached:rrdcached corosync-notifyd:corosync-notifyd ha_cluster_exporter:prometheus-hacluster-exporter \
-    pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh dlm_controld:dlm-controld; do
+    pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh dlm_controld:dlm-controld ctdbd:ctdb; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair#*:}"
 done
 [ -e /usr/include/qb/qbipcc.h ] || missing="$missing libqb-dev"

@@ -76,6 +76,16 @@ COMMANDS = (
         "lock's token, which increases with every holder. If the lock is lost, the\n"
         "command receives SIGTERM, and SIGKILL 5 seconds later.",
     ),
+    Command(
+        "lock ctdb",
+        "shared.ctdb:hold",
+        "hold the cluster lock for Samba's ctdb",
+        (Argument("NAME", "name of the lock, the same on all nodes"),),
+        notes="ctdb runs this command if the section [cluster] of ctdb.conf has the line\n"
+        "`cluster lock = !/usr/bin/clusterctl lock ctdb NAME`. It prints 0 if it has the\n"
+        "lock, 1 if the lock is taken, or 3 after an error. It holds the lock until it\n"
+        "receives SIGTERM, its parent ends, or the lock is lost.",
+    ),
     Command("lock list", "shared.lock:list_", "list locks, their holders and waiting processes"),
     Command(
         "lock release",
