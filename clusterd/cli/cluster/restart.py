@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.client import Client, NoQuorum, Timeout
+from clusterd.client import Client, Conflict, NoQuorum, Timeout, UsageError
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 LOCK = "restart"
 _INTERVAL = 0.5  # seconds between two checks of the other nodes
+_DLM_GROUP = "dlm:controld"
 
 
 def restart(context: CommandContext) -> int:
@@ -28,11 +29,26 @@ def restart(context: CommandContext) -> int:
     where = checked_paths(context)
     wait: float | None = context["wait"]
     with context.client() as client, ExitStack() as held:
+        _check_dlm(client)
         _wait_for_turn(client, held, None if wait is None else time.monotonic() + wait)
+        _check_dlm(client)  # the wait may have taken hours
         started = service.restart(where)
     text = f"clusterd was restarted, pid {started.pid}"
     context.print_answer({"pid": started.pid, "systemd": started.systemd, "changed": [text]}, lambda: text)
     return 0
+
+
+def _check_dlm(client: Client) -> None:
+    """Raise Conflict if dlm_controld is connected. It would exit and abandon its locks, so the node would be fenced."""
+    try:
+        connected = client.programs()["connected"]
+    except UsageError:  # a daemon of version 0.2.0 does not serve such programs
+        return
+    if any(program["group"] == _DLM_GROUP for program in connected):
+        raise Conflict(
+            "dlm_controld does not survive a restart of clusterd, and this node would be fenced; nothing was changed",
+            "stop everything that uses DLM on this node, then run systemctl stop dlm",
+        )
 
 
 def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> None:

@@ -49,7 +49,7 @@ COMMANDS = (
         notes="Run it on all nodes at once, for example after an update: they restart one\n"
         "after the other, and only while the remaining nodes keep quorum. If a missing\n"
         "node makes that impossible, the command waits for it. The Debian package runs\n"
-        "this command after an upgrade.",
+        "this command after an upgrade. While DLM runs on this node, it exits with 6.",
     ),
     Command(
         "manual",

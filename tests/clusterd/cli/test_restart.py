@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 
+from clusterd.cli.cluster import host, restart
 from clusterd.cli.cluster.restart import find_missing
+from clusterd.client import Client, UsageError
 from clusterd.control.responses.status import Status
+from clusterd.setup.processes import service
 from quorum.options import QuorumOptions
+from tests.clusterd.cli.conftest import Ctl
+from tests.clusterd.conftest import ServedNode
 
 
 def status(nodes: int, online: set[int], current: set[int]) -> Status:
@@ -51,3 +57,31 @@ def test_a_node_restarts_only_if_the_others_keep_quorum(
     """If nothing is missing, waiting would not help, so the node restarts even if the others lose quorum."""
     options = QuorumOptions(votes=dict.fromkeys(range(1, nodes + 1), 1))
     assert find_missing(status(nodes, online, current), options) == missing
+
+
+@pytest.fixture
+def restarts(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """Record restarts instead of carrying them out. The cluster can always spare the node."""
+    done: list[object] = []
+    monkeypatch.setattr(host, "checked_paths", lambda context: None)
+    monkeypatch.setattr(restart, "_wait_for_turn", lambda *_: None)
+    monkeypatch.setattr(service, "restart", lambda place: done.append(place) or service.Started(True, 1))
+    return done
+
+
+@pytest.mark.parametrize(("group", "outcome"), [("dlm:controld", (6, 0)), ("crmd", (0, 1)), ("sbd:cluster", (0, 1))])
+def test_a_restart_must_not_get_the_node_fenced(
+    ctl: Ctl, node: ServedNode, restarts: list[object], group: str, outcome: tuple[int, int]
+) -> None:
+    """Unlike Pacemaker and sbd, DLM's daemon does not survive a restart, which each upgrade of the package requests."""
+    program = {"service": "cpg", "name": "program", "pid": 7, "uid": 0, "gid": 0, "group": group, "since": 0.0}
+    node.backend.programs["connected"].append(program)
+    assert (ctl("restart").status, len(restarts)) == outcome
+
+
+def test_a_daemon_that_cannot_list_programs_is_restarted(
+    ctl: Ctl, restarts: list[object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """During an update, the daemon is older than the command."""
+    monkeypatch.setattr(Client, "programs", Mock(side_effect=UsageError("unknown operation 'programs'")))
+    assert (ctl("restart").status, len(restarts)) == (0, 1)
