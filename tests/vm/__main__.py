@@ -1,0 +1,151 @@
+"""Tries DLM, GFS2, OCFS2, lvmlockd and sbd on clusterd in two virtual machines: python -m tests.vm DIR
+
+Run it as root on Debian 12, after `apt install qemu-system-x86 mmdebstrap`. It is not part of `make test`. DIR must not
+exist yet; it gets the disks and the console logs. The output shows every command that has run on the machines.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+from tests.live.hosts import run_parallel, wait
+from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines
+
+
+def run_on_both(one: Machine, two: Machine, line: str) -> list[str]:
+    return run_parallel(lambda: one.run(line), lambda: two.run(line))
+
+
+def wait_for(machine: Machine, line: str) -> None:
+    """Repeat a command line until it succeeds."""
+    wait(lambda: machine.attempt(f"sleep 1; {line}")[0] == 0, TIMEOUT)
+    machine.run(line)
+
+
+def start_cluster(one: Machine, two: Machine) -> None:
+    run_on_both(one, two, "systemctl start corosync")
+    wait_for(one, "corosync-quorumtool -s")
+
+
+def start_dlm(one: Machine, two: Machine) -> None:
+    """The cluster changes to corosync's token timeout when dlm_controld connects."""
+    assert "= 600\n" in one.run("corosync-cmapctl -g runtime.config.totem.token")
+    # The only fence agent always fails, so DLM waits for `dlm_tool fence_ack`.
+    run_on_both(one, two, "mkdir -p /etc/dlm && echo 'fence_all /bin/false' >/etc/dlm/dlm.conf && systemctl start dlm")
+    wait_for(two, "corosync-cmapctl -g runtime.config.totem.token | grep '= 3000'")
+    run_on_both(one, two, "dlm_tool join trial")
+    wait_for(one, "dlm_tool ls trial | grep 'members *1 2'")
+    run_on_both(one, two, "dlm_tool leave trial")
+
+
+def share_volumes(one: Machine, two: Machine) -> None:
+    """With lvmlockd, only one node can activate a volume exclusively."""
+    for machine in (one, two):
+        machine.run("echo 'global { use_lvmlockd = 1 }' >/etc/lvm/lvmlocal.conf && systemctl start lvmlockd")
+    one.run("vgcreate --shared shared /dev/vdb")
+    two.run("vgchange --lock-start shared")
+    one.run("lvcreate -n gfs2 -L 512M shared && lvcreate -n ocfs2 -L 512M shared")
+    status, output = two.attempt("lvchange -aey shared/gfs2")
+    assert status != 0 and "locked by other host" in output, output
+    one.run("vgchange -an shared")
+    run_on_both(one, two, "vgchange -asy shared")
+
+
+def share_files(one: Machine, two: Machine, kind: str) -> None:
+    """Both nodes see the same files, and flock excludes the other node. Node 2 keeps the lock."""
+    for machine in (one, two):
+        machine.run(f"mkdir /mnt/{kind} && mount -t {kind} /dev/shared/{kind} /mnt/{kind}")
+    one.run(f"echo from n1 >/mnt/{kind}/file")
+    assert two.run(f"cat /mnt/{kind}/file") == "from n1\n"
+    one.run(f"flock -n /mnt/{kind}/file true")
+    two.run(f"systemd-run flock /mnt/{kind}/file sh -c 'echo from n2 >/mnt/{kind}/held; sync; sleep infinity'")
+    wait_for(one, f"grep n2 /mnt/{kind}/held")
+    one.run(f"! flock -n /mnt/{kind}/file true")
+
+
+def use_gfs2(one: Machine, two: Machine) -> None:
+    one.run("mkfs.gfs2 -q -O -p lock_dlm -t prod:files -j 2 -J 8 /dev/shared/gfs2")
+    share_files(one, two, "gfs2")
+
+
+def use_ocfs2(one: Machine, two: Machine) -> None:
+    run_on_both(one, two, "modprobe -a ocfs2 ocfs2_stack_user && echo pcmk >/sys/fs/ocfs2/cluster_stack")
+    one.run("mkfs.ocfs2 -q -N 2 --cluster-stack=pcmk --cluster-name=prod /dev/shared/ocfs2")
+    share_files(one, two, "ocfs2")
+
+
+def recover(one: Machine, two: Machine) -> None:
+    """The locks of a dead node are released after it has been fenced, and not before."""
+    two.power_off()
+    wait_for(one, "dlm_tool ls | grep 'wait.*fencing'")
+    one.run("systemd-run flock /mnt/gfs2/file touch /run/locked && sleep 5 && test ! -e /run/locked")
+    one.run("dlm_tool fence_ack 2")
+    wait_for(one, "test -e /run/locked")
+    for kind in ("gfs2", "ocfs2"):
+        assert one.run(f"flock /mnt/{kind}/file cat /mnt/{kind}/held") == "from n2\n"
+        one.run(f"echo alone >/mnt/{kind}/file && sync")
+
+
+def mount_again(machine: Machine) -> None:
+    machine.run("systemctl start dlm lvmlockd && vgchange --lock-start shared && vgchange -asy shared")
+    assert machine.run("mount /dev/shared/gfs2 /mnt/gfs2 && cat /mnt/gfs2/file") == "alone\n"
+
+
+def rejoin(one: Machine, two: Machine) -> None:
+    """The fenced node mounts the file system again."""
+    two.power_on()
+    mount_again(two)
+
+
+def restart_clusterd(one: Machine, two: Machine) -> None:
+    """A restart is refused while DLM runs. Without DLM, the node restarts and is not fenced."""
+    assert "dlm_controld does not survive" in two.run("! clusterctl restart")
+    two.run("umount /mnt/gfs2 && vgchange -an shared && vgchange --lock-stop shared")
+    two.run("lvmlockctl --stop-lockspaces --wait 1 && systemctl stop lvmlockd dlm && clusterctl restart")
+    mount_again(two)
+
+
+def start_sbd(one: Machine, two: Machine) -> None:
+    """sbd starts with corosync.service, and counts as a program that fences."""
+    run_on_both(one, two, "modprobe softdog && systemctl enable sbd && systemctl start corosync")
+    for machine in (one, two):
+        wait_for(machine, "journalctl -u sbd | grep 'Servant cluster is healthy'")
+    wait_for(one, "clusterctl status | grep 'sbd can fence'")
+
+
+def reset_by_sbd(one: Machine, two: Machine) -> None:
+    """sbd resets a node whose clusterd has stopped."""
+    assert two.process is not None and two.process.poll() is None
+    two.run("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl stop clusterd")
+    two.process.wait(TIMEOUT)
+
+
+STEPS = (
+    start_cluster,
+    start_dlm,
+    share_volumes,
+    use_gfs2,
+    use_ocfs2,
+    recover,
+    rejoin,
+    restart_clusterd,
+    start_sbd,
+    reset_by_sbd,
+)
+
+
+def main(place: Path) -> None:
+    place.mkdir()
+    build_system(place)
+    build_cluster(place)
+    with two_machines(place) as machines:
+        for step in STEPS:
+            step(*machines)
+            print(f"ok  {step.__name__}", flush=True)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    main(Path(sys.argv[1]).resolve())

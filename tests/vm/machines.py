@@ -1,0 +1,169 @@
+"""Runs virtual machines with Debian's kernel, for programs that need kernel modules or reset their host.
+
+Each machine boots a fresh Debian 12 with systemd, on which `make install COMPAT=1` has installed this checkout. The
+machines share a network and the disk /dev/vdb, and have no other connection. QEMU emulates the processor, so the host
+does not need KVM. Commands and their results pass through the second serial port.
+
+Emulation is slow, so the cluster is created on simulated hosts with the same names and addresses. Each machine gets the
+files of its node as an archive on the disk /dev/vdc.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache
+from pathlib import Path
+
+from tests.live.arbitrated import create_cluster
+from tests.live.cluster import ROOT
+from tests.live.hosts import hosts, run_parallel, wait
+
+PACKAGES = (
+    "linux-image-amd64,systemd,systemd-sysv,udev,dbus,iproute2,procps,python3,python3-cryptography,fuse3,"
+    "corosync,dlm-controld,gfs2-utils,lvm2-lockd,ocfs2-tools,sbd,pacemaker,pacemaker-cli-utils"
+)
+TIMEOUT = 300
+"""Seconds for a boot or a command. The emulated processor is slow."""
+SLOWDOWN = 3
+"""The machines' clocks run this many times slower than real time, so that default timeouts suffice."""
+_SHARED_DISK_SIZE = 2 << 30
+# On a busy host, the kernel would replace the TSC with a clock that is very slow in an emulator.
+_KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off no5lvl tsc=reliable"
+_AGENT = """
+import json, os, subprocess, tty
+port = os.open("/dev/ttyS1", os.O_RDWR | os.O_NOCTTY)
+tty.setraw(port)
+print("accepting commands", flush=True)
+for line in open(port):
+    done = subprocess.run(json.loads(line), shell=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    os.write(port, json.dumps([done.returncode, done.stdout]).encode() + b"\\n")
+"""
+_AGENT_UNIT = """
+[Service]
+ExecStart=/usr/bin/python3 /usr/local/agent.py
+StandardOutput=journal+console
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def build_system(place: Path) -> None:
+    """Create the kernel, its initrd and the image of the root file system in `place`."""
+    image = subprocess.check_output([ROOT / "native/deb.sh", "--image", "12", "vm", PACKAGES], text=True).strip()
+    root = place / "root"
+    root.mkdir()
+    subprocess.run(["tar", "-xf", image, "-C", root], check=True)
+    subprocess.run(["make", "-C", ROOT, "install", "COMPAT=1", f"DESTDIR={root}"], check=True)
+    (root / "usr/local/agent.py").write_text(_AGENT)
+    (root / "etc/systemd/system/agent.service").write_text(_AGENT_UNIT)
+    (root / "etc/hostname").unlink()
+    services = ("corosync", "dlm", "lvmlockd", "lvmlocks", "o2cb", "ocfs2", "pacemaker", "sbd", "sbd_remote", "logd")
+    subprocess.run(["systemctl", "--quiet", "--root", root, "disable", *services], check=True)
+    subprocess.run(["systemctl", "--quiet", "--root", root, "enable", "agent"], check=True)
+    (root / "etc/corosync/corosync.conf").unlink()  # with Debian's example, corosync would keep its unit
+    subprocess.run(["chroot", root, "/usr/local/bin/clusterctl", "install", "--compat"], check=True)
+    for name in ("vmlinuz", "initrd.img"):
+        shutil.copy(root / name, place)
+    subprocess.run(["/sbin/mkfs.ext4", "-q", "-d", root, place / "root.img", "3G"], check=True)
+    shutil.rmtree(root)
+
+
+def build_cluster(place: Path) -> None:
+    """Create a cluster of two nodes with `two_node`, and store the files of each node in `place`."""
+    (place / "hosts").mkdir()
+    with hosts(place / "hosts", ["n1", "n2"]) as made:
+        create_cluster("prod", made)
+        made[0].ctl("set", "quorum.two_node", "1")
+        for host in made:
+            host.control_service("stop")
+            host.run("tar", "-C", "/", "-cf", f"{place}/{host.name}.tar", "etc/clusterd", "var/lib/clusterd")
+
+
+@cache
+def _tsc_rate() -> int:
+    """Return the approximate rate of the host's TSC in kHz. An emulated kernel cannot measure it on a busy host."""
+    rates = re.findall(r"cpu MHz\s*: (\d+)", Path("/proc/cpuinfo").read_text())
+    return int(rates[0]) * 1000
+
+
+class Machine:
+    """A virtual machine. Machine N is called nN, and has the address 10.100.0.N.
+
+    place: the directory of `build_system`. It also gets the machine's disk and the output of its console.
+    """
+
+    def __init__(self, number: int, place: Path) -> None:
+        self.number = number
+        self.name = f"n{number}"
+        self.address = f"10.100.0.{number}"
+        self.place = place
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def power_on(self) -> None:
+        """Boot the machine and configure its network. When it resets itself, `process` ends."""
+        console = self.place / f"{self.name}.log"
+        console.write_text("")
+        line = f"""qemu-system-x86_64 -accel tcg -cpu max -smp 2 -m 1024 -nodefaults -display none -no-reboot
+            -kernel vmlinuz -initrd initrd.img
+            -serial file:{console.name} -serial unix:{self.name}.commands,server=on,wait=off
+            -drive if=virtio,format=raw,cache=unsafe,file={self.name}.img
+            -drive if=virtio,format=raw,cache=unsafe,file=shared.img,file.locking=off
+            -drive if=virtio,format=raw,readonly=on,file={self.name}.tar
+            -device virtio-net-pci,netdev=cable,romfile=,mac=02:00:00:00:00:0{self.number}
+            -netdev dgram,id=cable,local.type=unix,local.path={self.name}.cable,\
+remote.type=unix,remote.path=n{3 - self.number}.cable"""
+        kernel = f"{_KERNEL_OPTIONS} tsc_early_khz={_tsc_rate() * SLOWDOWN} systemd.hostname={self.name}"
+        self.process = subprocess.Popen([*line.split(), "-append", kernel], cwd=self.place)
+        wait(lambda: b"accepting commands" in console.read_bytes(), TIMEOUT)
+        self.run(f"ip address add {self.address}/24 dev eth0 && ip link set eth0 up")
+
+    def power_off(self) -> None:
+        """Kill the machine. Its disks keep what it has written."""
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+    def attempt(self, line: str) -> tuple[int, str]:
+        """Run a command line, and return its exit status and output."""
+        with socket.socket(socket.AF_UNIX) as port:
+            port.settimeout(TIMEOUT)
+            port.connect(os.fspath(self.place / f"{self.name}.commands"))
+            port.sendall(json.dumps(line).encode() + b"\n")
+            status, output = json.loads(port.makefile().readline())
+        return status, output
+
+    def run(self, line: str) -> str:
+        """Run a command line that must succeed. Print and return its output."""
+        status, output = self.attempt(line)
+        print(f"{self.name}# {line}\n{output}", end="", flush=True)
+        assert status == 0, f"{self.name}: exit status {status}: {line}"
+        return output
+
+
+@contextmanager
+def two_machines(place: Path) -> Iterator[tuple[Machine, Machine]]:
+    """Yield two running machines with fresh disks. They have the files of a cluster, but clusterd is stopped.
+
+    place: the directory of `build_system` and `build_cluster`.
+    """
+    machines = Machine(1, place), Machine(2, place)
+    with (place / "shared.img").open("wb") as disk:
+        disk.truncate(_SHARED_DISK_SIZE)
+    for machine in machines:
+        subprocess.run(["cp", "--sparse=always", place / "root.img", place / f"{machine.name}.img"], check=True)
+    try:
+        _tsc_rate()  # before the threads, so that both machines get the same rate
+        run_parallel(*(machine.power_on for machine in machines))
+        for machine in machines:
+            machine.run("tar -C / -xf /dev/vdc && chown -R clusterd: /etc/clusterd /var/lib/clusterd")
+        yield machines
+    finally:
+        for machine in machines:
+            machine.power_off()
