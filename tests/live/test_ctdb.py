@@ -13,7 +13,7 @@ from tests.live.hosts import NamespaceHost, hosts, wait
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.turn(16),
+    pytest.mark.turn(16, seconds=60),
     pytest.mark.timeout(200),
     pytest.mark.skipif(shutil.which("ctdbd") is None, reason="ctdb is not installed"),
 ]
