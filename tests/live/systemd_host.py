@@ -26,6 +26,7 @@ _THIS_SYSTEM = """
     mount -t tmpfs tmpfs /run
     for wants in /lib/systemd/system/*.wants; do mount -t tmpfs tmpfs $wants; done
     find /etc/systemd/system -path "*.wants/*" ! -name "clusterd*" -delete
+    rm -rf /etc/systemd/system/*.requires
     ln -sf /dev/null /etc/systemd/system/systemd-journald-dev-log.socket
     ln -s /lib/systemd/system/systemd-journald.service /lib/systemd/system/sysinit.target.wants/
 """
