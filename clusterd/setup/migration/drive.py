@@ -76,7 +76,7 @@ def prepare(
         secret = authkey.read_authkey(old_config.AUTHKEY)
     except authkey.KeyFileError as error:
         hint = f"create it with corosync-keygen on one node, and copy it to {old_config.AUTHKEY} on all others"
-        raise Failed(str(error), hint) from None
+        raise Failed(str(error), "" if old_config.AUTHKEY.exists() else hint) from None
     addresses = channel.find_addresses(config)
     own = addresses.pop(config.me)
     peers = {node: found for node, found in addresses.items() if node not in absent}
