@@ -18,7 +18,10 @@ from transport.link.status import SINGLE, PathRow
 
 INTERVAL = 1.0
 """Seconds between updates. A link must be down in two consecutive ones, because links come up one by one."""
+REFUSED_JOIN_TIME = 900.0
+"""Seconds for which a node that another program has tried to add counts as a problem, unless it joins."""
 _CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at the same interval
+_MAX_NAME = 63  # of a host
 
 
 class ClusterProblems:
@@ -43,6 +46,7 @@ class ClusterProblems:
         self.all_fencing: tuple[str, ...] = ()
         """The same for all members, as of the last update."""
         self._own: dict[str, Problem] = {}
+        self._refused_join = "", 0.0  # the name of the node, and the time until which it is reported
         self._down: frozenset[tuple[int, int]] = frozenset()  # (link, peer) at the last update
         self._shared: list[Problem] = []  # as of the last update
         self._from_clocks: list[Problem] = []
@@ -74,6 +78,10 @@ class ClusterProblems:
             self._own.pop(check, None)
         else:
             self._own[check] = problem
+
+    def on_join_refused(self, name: str) -> None:
+        """Report that another program has tried to add this node (foreign_joins.py)."""
+        self._refused_join = name[:_MAX_NAME], self._now() + REFUSED_JOIN_TIME
 
     def find(self, status: Status) -> list[Problem]:
         """Return the problems of the cluster, worst first. status: this node's current status."""
@@ -136,7 +144,7 @@ class ClusterProblems:
         down = {(row.link, row.peer): row for row in rows if row.state != "up"}
         lasting = [FailedLink(row.link, row.peer, row.reason or "") for key, row in down.items() if key in self._down]
         self._down = frozenset(down)
-        found = list(self._own.values())
+        found = [*self._own.values(), *self._refused_joins()]
         device = device_status(self._node, self._unix_time)
         if away := device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now())):
             found.append(away)
@@ -149,6 +157,14 @@ class ClusterProblems:
             cloned.append(self._node.me)
         found += [problems.identity_problem(node, name_of(node)) for node in cloned]
         return NodeReport(tuple(lasting), self.restart, tuple(found), self.fencing)
+
+    def _refused_joins(self) -> list[Problem]:
+        name, until = self._refused_join
+        me, nodes = self._node.me, self._node.active_config.config.transport.nodes
+        if not name or self._now() >= until or any(node.name == name for node in nodes.values()):
+            self._refused_join = "", 0.0
+            return []
+        return [problems.refused_join_problem(me, name, next(iter(nodes[me].addresses.values())))]
 
     def _filtered_link(self, row: PathRow) -> Problem:
         """Return the problem of a link that is up but drops packets because of their length."""

@@ -17,6 +17,7 @@ from cfs.events import Outcome
 from cfs.limits import FILES_LEVEL
 from cfs.tree.chunked_bytes import Content
 from cfs.tree.operations import Kind, Operation
+from clusterd.config.newcomers import nodes_without_identity
 from clusterd.control.errors import ConfigRefused
 from clusterd.handlers.context import HandlerContext
 from clusterd.handlers.foreign_joins import find_leftovers
@@ -35,6 +36,7 @@ class ConfigFileWrites:
         self._driver = context.driver
         self._pending = context.pending
         self._host = context.host
+        self._views = context.views
         self._proposals = proposals
         self._barrier = barrier
         self._running: dict[bytes, asyncio.Task[Outcome]] = {}
@@ -90,6 +92,8 @@ class ConfigFileWrites:
             try:
                 await self._activate(change.text)
             except ConfigRefused:
+                for name in nodes_without_identity(change.text, self._node.active_config.config)[:1]:
+                    self._views.problems.on_join_refused(name)
                 await self._remove_leftovers(operation, change.text)
                 raise
         if self._node.replica.state.limits.level < FILES_LEVEL:

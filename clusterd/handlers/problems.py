@@ -318,6 +318,12 @@ def certificate_problem(node: int, name: str, reason: str) -> Problem:
     return warning("certificates", node, text, f"on {name}: clusterctl updatecerts")
 
 
+def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
+    """Return the problem of a node that has refused a newcomer. address: that of the refusing node."""
+    text = f"another program tried to add {newcomer}, which only clusterctl can do"
+    return warning("programs", node, text, f"on {newcomer}: clusterctl add {address}")
+
+
 def firewall_problem(node: int, name: str, reason: str) -> Problem:
     text = f"the firewall of {name} may block the cluster: {reason}"
     return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor")

@@ -35,8 +35,12 @@ def status(context: CommandContext) -> int:
     with context.client() as client:
         answer, node = client.programs(), client.status()
     problems = list(find_problems(answer, context.socket() == DEFAULT_SOCKET))
-    # The cluster's own problems are in `clusterctl status`, except for the one that these programs cause.
-    problems += [one for one in node.get("problems", []) if (one["fix"] or "").startswith("clusterctl set totem.token")]
+    # The cluster's own problems are in `clusterctl status`, except for those that these programs cause.
+    problems += [
+        one
+        for one in node.get("problems", [])
+        if one["check"] == "programs" or (one["fix"] or "").startswith("clusterctl set totem.token")
+    ]
 
     def human() -> RenderableType:
         return _render(answer, problems)

@@ -22,6 +22,12 @@ FILE = Path("/etc/corosync/corosync.conf")
 _NOTICE = (
     b"# clusterd overwrites this file. To change the configuration, run `clusterctl set` or `clusterctl reload`.\n"
 )
+_GUARD = (
+    b"\n# pcs refuses to save a section with such a name, and prints the name.\n"
+    b"clusterd: this file is only a copy. To add a node, run `clusterctl add ADDR` on the new host. "
+    b"For other changes, see `clusterctl --help` {\n}\n"
+)
+"""The end of the copy. Its first word has a colon, because crmsh 4 cannot read other section names with spaces."""
 _VERSION = re.compile(rb"^\s*config_version\s*:\s*(\d+)", re.MULTILINE)
 _RETRY = 1.0
 CHECK_INTERVAL = 60.0
@@ -65,7 +71,7 @@ def update(path: Path, text: bytes) -> Path | None:
     If another program has written the file, keep it under another name, and return this name. A cluster of corosync may
     still need it.
     """
-    content, present = _NOTICE + text, read_if_present(path)
+    content, present = _NOTICE + text + _GUARD, read_if_present(path)
     if present == content:
         return None
     kept = None
@@ -90,7 +96,7 @@ def is_edited(path: Path, text: bytes, version: int) -> bool:
     except OSError:
         return False
     found = _VERSION.findall(content)
-    is_copy = content.removeprefix(_NOTICE) == text.decode("utf-8", "replace").encode()
+    is_copy = content.removeprefix(_NOTICE).removesuffix(_GUARD) == text.decode("utf-8", "replace").encode()
     return not is_copy and bool(found) and int(found[-1]) >= version
 
 

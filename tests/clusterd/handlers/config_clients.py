@@ -31,9 +31,9 @@ class Socket:
     def __init__(self, memory: MemoryCluster, number: int) -> None:
         self._memory, self._number = memory, number
         self.node = memory.hosts[number].node
-        views = views_of(memory, self.node)
+        self.views = views_of(memory, self.node)
         loop = asyncio.get_running_loop()
-        self.backend = NodeHandlers(loop, self.node, cast(Any, self), views, cast(Any, self))
+        self.backend = NodeHandlers(loop, self.node, cast(Any, self), self.views, cast(Any, self))
         self.told: list[tuple[str, ...]] = []
         self.written: list[int] = []
         self.between: Callable[[], None] = lambda: None  # is called once a configuration is agreed on

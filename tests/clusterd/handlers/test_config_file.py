@@ -10,6 +10,8 @@ import pytest
 from cfs.errors import Conflict, Denied, NoSuchEntry
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests import Part
+from clusterd.handlers import cluster_problems
+from clusterd.handlers.problems import NodeReport
 from clusterd.reconfig.tree_requests import PATH
 from tests.clusterd.handlers.config_clients import NEW, SECOND, THIRD, Socket, ahead, everywhere, formed
 from tests.clusterd.memory import MemoryCluster, config_text
@@ -286,3 +288,18 @@ async def test_a_node_added_by_another_program_is_refused_without_leftovers() ->
     assert [entry.path for entry in left] == [entry.path for entry in before if entry.path] + ["nodes"]
     await add(text.replace(b"totem {\n", b"totem {\n merge: 300\n"))  # a user may want to keep an edited file
     assert memory.hosts[1].node.replica.state.get(NEW) is not None
+
+
+async def test_a_refused_node_is_a_problem_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other program shows only an errno, so `clusterctl status` names the command that adds the node."""
+    monkeypatch.setattr(cluster_problems, "REFUSED_JOIN_TIME", 1.0)
+    memory = formed()
+    socket = Socket(memory, 2)
+    node = b"nodelist {\n  node {\n  name: n4\n  nodeid: 4\n  ring0_addr: 10.0.0.4\n  }\n"
+    with pytest.raises(ConfigRefused):
+        await socket.put(PATH, SECOND.replace(b"nodelist {\n", node))
+    (problem,) = NodeReport.decode(socket.views.problems.update()).problems
+    assert problem["text"] == "another program tried to add n4, which only clusterctl can do"
+    assert problem["fix"] == "on n4: clusterctl add 10.0.0.2"
+    memory.run(1.0)
+    assert not NodeReport.decode(socket.views.problems.update()).problems

@@ -26,7 +26,7 @@ def test_the_copy_is_readable_for_all(path: Path):
         os.umask(before)
     assert (path.parent / "uidgid.d").stat().st_mode & 0o777 == path.parent.stat().st_mode & 0o777 == 0o755
     notice, _, text = path.read_bytes().partition(b"\n")
-    assert notice.startswith(b"#") and text == TEXT
+    assert notice.startswith(b"#") and text.startswith(TEXT)
     assert path.stat().st_mode & 0o777 == 0o644
 
 
@@ -44,7 +44,7 @@ def test_a_file_of_another_program_is_kept(path: Path):
     for text in (b"first", b"second", b"first"):
         path.write_bytes(text)
         kept.append(update(path, TEXT))
-        assert path.read_bytes().endswith(TEXT)
+        assert TEXT in path.read_bytes()
     names = [name.name for name in kept if name is not None]
     assert names == [f"corosync.conf.before-clusterd{end}" for end in ("", ".2", "")]
     assert [(path.parent / name).read_bytes() for name in names] == [b"first", b"second", b"first"]
