@@ -19,6 +19,7 @@ import uvloop
 
 from clusterd import __version__
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
 from clusterd.host.log_lines import add_level_option
 from clusterd.host.systemd import Notifier
@@ -57,7 +58,8 @@ def arguments() -> argparse.ArgumentParser:
     add(
         "--group",
         metavar="NAME",
-        help="group that may read non-private files (default: the one that uidgid.gid in corosync.conf names, or root)",
+        help="group that may read non-private files (default: www-data on a host with Proxmox VE, otherwise the one "
+        "that uidgid.gid in corosync.conf names, or root)",
     )
     add_level_option(parser)
     add("--version", action="version", version=f"clusterd-mount {__version__}")
@@ -80,7 +82,8 @@ class Mount:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
         place: Path = self._options.mount
-        group = None if self._options.group is None else _gid(self._options.group, self._log)
+        name = self._options.group or (proxmox.GROUP if place == DEFAULT_MOUNT and proxmox.is_installed() else None)
+        group = None if name is None else _gid(name, self._log)
         self._system = FileSystem(os.geteuid(), group, Callers(place.resolve()))
         self._session = DaemonClient(self._options.socket, self._system, self._pump, self._log)
         self._kernel: KernelConnection | None = None

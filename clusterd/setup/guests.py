@@ -6,10 +6,12 @@ import json
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from clusterd.client import Client
+from clusterd.client import Client, Conflict
+from clusterd.setup.migration import programs
 from clusterd.setup.processes import service
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
+from transport.io.files import read_if_present
 
 
 class Guests(NamedTuple):
@@ -38,6 +40,17 @@ def find_guests(place: NodePaths, names: Collection[str]) -> Guests:
         tuple(sorted(number for number, node in found.items() if node in names)),
         tuple(f"{number} of {node}" for number, node in sorted(found.items()) if node not in names),
     )
+
+
+def check_no_pmxcfs_guests(place: NodePaths) -> None:
+    """Raise Conflict if pmxcfs has guests on this host, because clusterd's files would replace their configurations."""
+    if not place.is_default or not programs.is_running(programs.PMXCFS):
+        return
+    listed = json.loads(read_if_present(service.MOUNT / ".vmlist") or b"{}").get("ids", {})
+    if listed:
+        text = f"pmxcfs has guests on this host ({join_first(sorted(map(int, listed)))}), which clusterd would hide"
+        hint = "back them up and remove them, or move them with their cluster: run `clusterctl import`"
+        raise Conflict(text, hint)
 
 
 def join_first(things: Sequence[object]) -> str:

@@ -1,6 +1,6 @@
 """Sends requests to a cluster member over HTTPS.
 
-No request is sent until the member has presented the expected certificate.
+No data is sent until the member has presented the expected certificate.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from typing import Any
 
 from clusterd.client import Denied, Failed, UsageError
 from clusterd.client.errors import from_wire
-from clusterd.host import resolver
+from clusterd.config.defaults import WEB_PORT
+from clusterd.host import proxmox, resolver
 
 CONNECT_TIMEOUT = 5.0
 """Seconds within which a connection must be established."""
@@ -88,6 +89,27 @@ class HttpsClient:
                 "create a new token or join-info string on that node; removing any node invalidates the old ones",
             )
         self.fingerprint = fingerprint
+
+
+def find_port(host: str, port: int) -> int:
+    """Return the port of a member's clusterd-web: the given one, unless Proxmox VE's web server answers there.
+
+    The answer needs no trust, because HttpsClient checks the certificate on either port.
+    Raises Failed if the host does not accept connections.
+    """
+    if port != WEB_PORT:
+        return port
+    probe = http.client.HTTPSConnection(host, port, timeout=CONNECT_TIMEOUT, context=_context())
+    try:
+        probe.request("HEAD", "/")
+        server = probe.getresponse().getheader("Server", "")
+    except (ssl.SSLError, http.client.HTTPException):
+        return port  # HttpsClient reports it
+    except OSError as error:
+        raise connection_error(host, port, error) from None
+    finally:
+        probe.close()
+    return proxmox.OTHER_WEB_PORT if server.startswith("pve-api-daemon") else port
 
 
 def check_reachable(host: str, port: int) -> None:

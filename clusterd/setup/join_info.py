@@ -15,6 +15,7 @@ from typing import NamedTuple
 from clusterd.client import UsageError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.config.values import is_address
+from transport.link.events import format_address
 
 
 class JoinInfo(NamedTuple):
@@ -56,6 +57,11 @@ def decode(text: str) -> JoinInfo:
     except (binascii.Error, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         text = "neither an address nor a complete string from `clusterctl join-info`"
         raise UsageError(text, "copy the whole string") from None
+
+
+def format_member(address: str, port: int) -> str:
+    """Return a member's address as `decode` reads it: with the port, unless this is the usual one."""
+    return address if port == WEB_PORT else format_address((address, port))
 
 
 def _split(text: str) -> tuple[str, int]:

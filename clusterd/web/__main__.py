@@ -24,6 +24,7 @@ from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.handlers.certificate_paths import CONFIGURATION, certificate_path
+from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
 from clusterd.host.log_lines import add_level_option
 from clusterd.host.sockets import listen
@@ -54,7 +55,8 @@ def arguments() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"the daemon's socket (default: {DEFAULT_SOCKET})")
-    add("--port", type=int, default=WEB_PORT, metavar="N", help=f"TCP port to listen on (default: {WEB_PORT})")
+    ports = f"{WEB_PORT}, or {proxmox.OTHER_WEB_PORT} beside Proxmox VE"
+    add("--port", type=int, default=proxmox.web_port(), metavar="N", help=f"TCP port to listen on (default: {ports})")
     add("--address", default="", metavar="ADDR", help="address to listen on (default: all addresses)")
     add("--fd", type=int, metavar="N", help="inherited listening socket to use instead of --address and --port")
     add_level_option(parser)
@@ -85,7 +87,8 @@ async def serve(listening: limits.LimitedSocket, path: str, log: Log) -> int:
         loop.add_signal_handler(number, stop.set)
     notify = Notifier()
     address, port = listening.getsockname()[:2]
-    async with AsyncClient(path, name="clusterd-web") as client, serve_discovery(address, port) as discovery_server:
+    udp_port = WEB_PORT if port == proxmox.web_port() else port  # pveproxy only uses TCP
+    async with AsyncClient(path, name="clusterd-web") as client, serve_discovery(address, udp_port) as discovery_server:
         identity = Identity()
         renewing = loop.create_task(_keep_certificate_current(identity, client, discovery_server, log))
         changes = Changes(client)

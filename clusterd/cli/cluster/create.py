@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def create(context: CommandContext) -> int:
     from dataclasses import replace
 
-    from clusterd.setup import addresses, create, leave, names, new_config
+    from clusterd.setup import addresses, create, guests, leave, names, new_config
     from clusterd.setup.processes import service
     from clusterd.setup.undo import resume
     from clusterd.state.node_paths import node_paths
@@ -33,6 +33,7 @@ def create(context: CommandContext) -> int:
     node, alone = create.host_name(), create.standalone_config(where)
     if alone is not None and context["nodeid"] not in (None, alone.me):
         raise UsageError(f"this host's files belong to node id {alone.me}", "omit --nodeid")
+    guests.check_no_pmxcfs_guests(where)
     nodeid = (context["nodeid"] or 1) if alone is None else alone.me
     links = addresses.resolve_own_links(names.given_links(dict(context.values)), node)
     new = new_config.NewCluster(context["NAME"], node, links, nodeid, context["votes"] or 1)

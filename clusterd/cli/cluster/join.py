@@ -20,6 +20,7 @@ from clusterd.cli.steps import (
     read_secret,
 )
 from clusterd.client import Conflict, Denied, Failed, NoQuorum, NotFound, UsageError
+from clusterd.host import proxmox
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -32,7 +33,7 @@ _COPY_TOKEN = "copy the whole token from `clusterctl join-token`"
 
 
 def info(context: CommandContext) -> int:
-    from clusterd.setup.join_info import JoinInfo
+    from clusterd.setup.join_info import JoinInfo, format_member
 
     with context.client() as client:
         _check_may_invite(client)
@@ -40,16 +41,18 @@ def info(context: CommandContext) -> int:
     fingerprint = _fingerprint(context)
     links = dict(sorted(cluster.transport.nodes[cluster.me].addresses.items()))
     address = context["address"] or next(iter(links.values()))
-    invitation = JoinInfo(address, context["port"], fingerprint, cluster.cluster_name, links)
+    port = context["port"] or proxmox.web_port()
+    invitation = JoinInfo(address, port, fingerprint, cluster.cluster_name, links)
     answer = {
         "join_info": invitation.encode(),
         "address": address,
-        "port": context["port"],
+        "port": port,
         "fingerprint": fingerprint,
         "cluster": invitation.cluster,
         "links": {str(link): one for link, one in links.items()},
     }
-    context.print_answer(answer, lambda: _instructions(invitation.encode(), context["qr"], address, fingerprint))
+    member = format_member(address, port)
+    context.print_answer(answer, lambda: _instructions(invitation.encode(), context["qr"], member, fingerprint))
     return 0
 
 
@@ -103,6 +106,7 @@ def _fingerprint(context: CommandContext) -> str:
 def token(context: CommandContext) -> int:
     from clusterd.admission import tokens
     from clusterd.setup import audit
+    from clusterd.setup.join_info import format_member
 
     ttl = context["ttl"] or tokens.DEFAULT_TTL
     if ttl > tokens.MAX_TTL:
@@ -125,15 +129,15 @@ def token(context: CommandContext) -> int:
     answer = {"token": made, "expires": expires, "address": address}
     until = time.strftime("%H:%M" if ttl < 43200 else "%Y-%m-%d %H:%M", time.localtime(expires))
     text = f"{made}\n\nValid for one host until {until}.\nOn that host, run this command and enter the token:\n\n"
-    context.print_answer(answer, lambda: f"{text}  clusterctl add {address}")
+    context.print_answer(answer, lambda: f"{text}  clusterctl add {format_member(address, proxmox.web_port())}")
     return 0
 
 
 def add(context: CommandContext) -> int:
     from clusterd.setup import create, join, names
     from clusterd.setup import join_info as invitation
-    from clusterd.setup.guests import find_guests, join_first
-    from clusterd.setup.https_client import HttpsClient
+    from clusterd.setup.guests import check_no_pmxcfs_guests, find_guests, join_first
+    from clusterd.setup.https_client import HttpsClient, find_port
     from clusterd.setup.processes import service
     from clusterd.setup.undo import resume
     from clusterd.setup.undo.file_swap import FileSwap
@@ -151,8 +155,10 @@ def add(context: CommandContext) -> int:
         swap = resume.lock_host_files(where)
         if (present := create.cluster_config(where)) is not None:
             return _already_member(context, present, invited.address)
+    check_no_pmxcfs_guests(where)
     guests, others = find_guests(where, create.node_names(where))
-    remote = HttpsClient(invited.address, invited.port, _trust(context, invited.address, invited.fingerprint, secret))
+    port = find_port(invited.address, invited.port)
+    remote = HttpsClient(invited.address, port, _trust(context, invited.address, invited.fingerprint, secret))
     steps = Steps(context)
     links, votes = names.given_links(dict(context.values)), 1 if context["votes"] is None else context["votes"]
     request = join.JoinRequest(name, links, secret, context["nodeid"], votes, bool(context["force"]))

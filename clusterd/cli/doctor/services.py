@@ -9,7 +9,7 @@ from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host import sockets
+from clusterd.host import proxmox, sockets
 
 _BACKUPS = Path("/var/backups/clusterd")
 _OLD_BACKUP = 2.0  # days
@@ -40,28 +40,25 @@ def mount(facts: NodeFacts) -> Finding:
 
 def web(facts: NodeFacts) -> Finding:
     """Check that clusterd-web is listening on its port and is not running as root."""
-    from clusterd.config.defaults import WEB_PORT
-
     if reason := _reason_to_skip(facts):
         return skipped(reason)
+    port = proxmox.web_port()
     try:
-        listening = {one.inode for one in sockets.tcp_sockets() if one.port == WEB_PORT}
+        listening = {one.inode for one in sockets.tcp_sockets() if one.port == port}
     except OSError:
         return skipped("only root can see the open ports")
     if not listening:
-        return warning(f"no process listens on TCP port {WEB_PORT}: {_NO_JOINS}", "clusterctl start")
+        return warning(f"no process listens on TCP port {port}: {_NO_JOINS}", "clusterctl start")
     owners = sockets.socket_owners(listening)
     if not owners:
         return skipped("only root can see which process uses the port")
     user = next((user for pid in owners if (user := _web_service_user(pid)) is not None), None)
     if user is None:
         names = printable(", ".join(sorted(set(owners.values()))))
-        return warning(
-            f"{names} uses TCP port {WEB_PORT}: {_NO_JOINS}", "Stop that program, then run `clusterctl start`"
-        )
+        return warning(f"{names} uses TCP port {port}: {_NO_JOINS}", "Stop that program, then run `clusterctl start`")
     if user == 0:
         return warning("runs as root", "clusterctl install && clusterctl stop && clusterctl start")
-    return ok(f"listens on TCP port {WEB_PORT}")
+    return ok(f"listens on TCP port {port}")
 
 
 def programs(facts: NodeFacts) -> Finding:

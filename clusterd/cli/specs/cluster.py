@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from clusterd.cli.command import Argument, Command, Option, number, setup_rule
-from clusterd.config.defaults import WEB_PORT
 
 LINKS = tuple(
     Option(
@@ -50,7 +49,7 @@ COMMANDS = (
         "print the connection details for adding a host",
         options=(
             Option("address", "address at which hosts reach this node; default: link 0", "ADDR"),
-            Option("port", "port of clusterd-web; default: 8006", "N", default=WEB_PORT, convert=number(1, 65535)),
+            Option("port", "port of clusterd-web; default: the usual one on this host", "N", convert=number(1, 65535)),
             Option("qr", "also print a QR code"),
         ),
         notes="Prints a string with this node's address, certificate fingerprint and links. It\n"

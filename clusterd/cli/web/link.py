@@ -8,8 +8,9 @@ import time
 from clusterd.cli.context import CommandContext, is_missing
 from clusterd.cli.steps import check_may_change
 from clusterd.client import NoDaemon
-from clusterd.config.defaults import CONFIG_FILE, WEB_PORT
+from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host import proxmox
 from transport.link.events import format_address
 
 
@@ -34,11 +35,11 @@ def _port(context: CommandContext) -> int:
     """Return the port of the node's web interface. In a lab, another program may use the usual one."""
     node = context.options["node"]
     if not node:
-        return WEB_PORT
+        return proxmox.web_port()
     from clusterd.lab.layout import load_existing
 
     lab = load_existing(context.lab_name)
-    return lab.web_port(lab.node(node)) or WEB_PORT
+    return lab.web_port(lab.node(node)) or proxmox.web_port()
 
 
 def _needs_setup(context: CommandContext) -> bool:

@@ -27,7 +27,7 @@ from clusterd.client import Client, ClientError, Failed, UsageError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.server.credentials import WEB_USER
-from clusterd.host import interfaces
+from clusterd.host import interfaces, proxmox
 from clusterd.host.sockets import listen
 from clusterd.setup import addresses, certificates, create
 from clusterd.setup.host_requests import Create, Join
@@ -60,7 +60,7 @@ def open_setup_page(context: CommandContext) -> int:
             "expires": time.time() + IDLE,
             "port": port,
             "fingerprint": certificates.fingerprint(certificate.certificate),
-            "warnings": list(filter(None, [find_blocked_ports(address, (port, WEB_PORT))])),
+            "warnings": list(filter(None, [find_blocked_ports(address, (port, proxmox.web_port()))])),
         }
         context.print_answer(answer, lambda: _explain(answer))
         show = (lambda _: None) if context.json else (lambda text: context.write(printable(text.rstrip("\n")) + "\n"))

@@ -11,6 +11,8 @@ import grp
 import os
 from pathlib import Path
 
+from clusterd.host import proxmox
+
 _FLAG = Path("/run/pve-cluster/cfs-restart-flag")
 
 
@@ -21,7 +23,7 @@ def create() -> None:
         _FLAG.touch()
         _FLAG.chmod(0o440)
         with contextlib.suppress(KeyError):
-            os.chown(_FLAG, 0, grp.getgrnam("www-data").gr_gid)
+            os.chown(_FLAG, 0, grp.getgrnam(proxmox.GROUP).gr_gid)
 
 
 def remove() -> None:

@@ -29,13 +29,12 @@ from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
 from clusterd.control.requests import MAX_ENTRIES
 from clusterd.handlers.node_values import RESERVED
+from clusterd.host import proxmox
 from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge
 
 if TYPE_CHECKING:
     from clusterd.compat.programs import CompatServices
 
-GROUP = "www-data"
-"""Members of this group may read."""
 TOKENS = "priv/token.cfg"
 """The file with the API tokens: lines `USER!TOKEN SECRET`."""
 MAX_MESSAGE = 1 << 20
@@ -59,7 +58,7 @@ class Pve2:
         specials = self.values.specials
         self.guests = GuestProperties(lambda: self.node.replica.state, lambda: specials.guests_version)
         try:
-            self._group = grp.getgrnam(GROUP).gr_gid
+            self._group = grp.getgrnam(proxmox.GROUP).gr_gid
         except KeyError:
             self._group = -1
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-from pathlib import Path
 
 from cfs.tree.entries import StateImage
 from cfs.tree.tree import Tree
@@ -24,13 +23,6 @@ from clusterd.state import old_cluster
 from transport.ids import NodeId
 from transport.io.files import write_durably
 
-MOUNT_GROUP = Path("/etc/systemd/system/clusterd-mount.service.d/import.conf")
-_MOUNT_GROUP_TEXT = """\
-# Written by `clusterctl import`: the web server of Proxmox VE runs as www-data, and reads /etc/pve.
-[Service]
-ExecStart=
-ExecStart="{program}" --mount {mount} --socket {socket} --group www-data
-"""
 LEAST_DISK = 256 << 20
 """Free bytes that clusterd needs for its files, in addition to three times the size of pmxcfs's database."""
 
@@ -119,20 +111,10 @@ class ToClusterd(HostChangeover):
             with place.owner_rights():
                 new_host.write_store(place, image, self.config.me)
             self.report(f"imported {len(image.entries)} files and directories of pmxcfs")
-        if pmxcfs_database.PATH.exists() and service.uses_systemd(place):
-            self._admit_web_server()
         write_durably(old_config.ORIGINAL, original, 0o644)
         place.write(place.authkey, authkey.read_authkey(old_config.AUTHKEY))
         place.write(place.config, text, 0o640)
         self.report(f"wrote {place.config} and the keys")
-
-    def _admit_web_server(self) -> None:
-        """Let the group www-data read the files that are not private, as with pmxcfs."""
-        program = shutil.which("clusterd-mount")
-        MOUNT_GROUP.parent.mkdir(exist_ok=True)
-        text = _MOUNT_GROUP_TEXT.format(program=program, mount=service.MOUNT, socket=self.place.socket)
-        write_durably(MOUNT_GROUP, text.encode(), 0o644)
-        service.systemctl("daemon-reload")
 
     def provides_files(self) -> bool:
         """Return True if this node has the newest files of pmxcfs. clusterd sends them to the other nodes."""

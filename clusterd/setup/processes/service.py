@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from clusterd.client import Client, ClientError, Failed, NoDaemon
-from clusterd.config.defaults import WEB_PORT
 from clusterd.control import sockets
 from clusterd.control.server.credentials import WEB_USER, peer_of
+from clusterd.host import proxmox
 from clusterd.setup.processes import detached, mount_point, replaced_units
 from clusterd.setup.processes.program import module_command
 from clusterd.state.node_paths import NodePaths
@@ -140,7 +140,7 @@ def wait_for_companions(place: NodePaths) -> None:
 
 def _accepts_browsers() -> bool:
     try:
-        socket.create_connection(("127.0.0.1", WEB_PORT), 1.0).close()
+        socket.create_connection(("127.0.0.1", proxmox.web_port()), 1.0).close()
     except OSError:
         return False
     return True
@@ -250,12 +250,13 @@ def _check_web_port(place: NodePaths) -> str | None:
         return None
     if has_systemd() and systemctl("is-active", "--quiet", "clusterd-web.service").returncode == 0:
         return None
+    port = proxmox.web_port()
     try:
-        socket.create_server(("", WEB_PORT)).close()
+        socket.create_server(("", port)).close()
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
-            text = f"another program is using TCP port {WEB_PORT}, so no host can join through this node"
-            return f"{text}; find it with ss -ltnp 'sport = :{WEB_PORT}', stop it, then run clusterctl start"
+            text = f"another program is using TCP port {port}, so no host can join through this node"
+            return f"{text}; find it with ss -ltnp 'sport = :{port}', stop it, then run clusterctl start"
     return None
 
 

@@ -17,7 +17,7 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from clusterd.client import ClientError, UsageError
-from clusterd.config.defaults import WEB_PORT
+from clusterd.host import proxmox
 from clusterd.setup.host_requests import Create, Join, ListNetworks
 from clusterd.web.changes import Changes, stream
 from clusterd.web.commands import Command
@@ -156,7 +156,7 @@ class SetupPages:
             return RedirectResponse("/progress", 303)
         host = request.url.hostname or ""
         once = {"once": self._result["once"], "next": "/nodes"} if self._result["once"] else {}
-        place = f"https://{format_address((host, WEB_PORT))}"
+        place = f"https://{format_address((host, proxmox.web_port()))}"
         response = RedirectResponse(f"{place}/login?{urlencode(once)}" if once else f"{place}/", 303)
         self._link.close(response)
         self._finish()

@@ -10,12 +10,11 @@ from starlette.responses import RedirectResponse, Response
 
 from clusterd.admission.tokens import token_path
 from clusterd.client import AsyncClient, NotFound
-from clusterd.config.defaults import WEB_PORT
 from clusterd.control.responses.status import Status
+from clusterd.setup.join_info import format_member
 from clusterd.web.commands import Commands
 from clusterd.web.invitations import Invitation, Invitations
 from clusterd.web.pages.change import caller_of
-from transport.link.events import format_address
 
 FOLDER = "/invitations"
 
@@ -37,7 +36,7 @@ class InvitationPages:
             user=caller.name,
             token=made["token"],
             expires=made["expires"],
-            address=_with_port(made["address"], port),
+            address=format_member(made["address"], port),
             fingerprint=info["fingerprint"],
             join_info=info["join_info"],
             members=frozenset(node["id"] for node in status["nodes"]),
@@ -64,7 +63,3 @@ async def _is_unused(cluster: AsyncClient, token: str) -> bool:
     except NotFound:
         return False
     return True
-
-
-def _with_port(address: str, port: int) -> str:
-    return address if port == WEB_PORT else format_address((address, port))

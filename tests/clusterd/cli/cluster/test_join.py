@@ -63,6 +63,7 @@ def add(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def send(_: object) -> None:
         raise Failed("sent")
 
+    monkeypatch.setattr("clusterd.setup.https_client.find_port", lambda _, port: port)
     monkeypatch.setattr(JoinAttempt, "contact_member", lambda self: send(sent.append(self._request.secret)))
     sent: list[str] = []
 
