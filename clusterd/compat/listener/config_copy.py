@@ -25,9 +25,9 @@ _NOTICE = (
 _GUARD = (
     b"\n# pcs refuses to save a section with such a name, and prints the name.\n"
     b"clusterd: this file is only a copy. To add a node, run `clusterctl add ADDR` on the new host. "
-    b"For other changes, see `clusterctl --help` {\n}\n"
+    b"For other changes, see `clusterctl --help` {\n    copy: yes\n}\n"
 )
-"""The end of the copy. Its first word has a colon, because crmsh 4 cannot read other section names with spaces."""
+"""The end of the copy. pcs would drop an empty section, and crmsh 4 could not read this one without the first colon."""
 _VERSION = re.compile(rb"^\s*config_version\s*:\s*(\d+)", re.MULTILINE)
 _RETRY = 1.0
 CHECK_INTERVAL = 60.0
