@@ -49,10 +49,13 @@ def patient(directory: Path, text: str | None = CONFIG, running: bool = True, **
     return found
 
 
-def test_every_check_reports_on_an_empty_host(ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
+def test_every_check_reports_on_an_empty_host(
+    ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+):
     """Each check has a row of at most 80 columns. The command exits 1, because there is a problem."""
     node.stop()
     monkeypatch.setattr("clusterd.__main__.DEFAULT_CONFIG", Path("/nowhere/corosync.conf"))
+    monkeypatch.setattr("clusterd.__main__.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
     assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS]
