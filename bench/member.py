@@ -88,7 +88,7 @@ class Agent:
         elif self._deliver is not None:
             now = time.monotonic_ns()
             kind, seq = HEAD.unpack_from(event.payload)
-            self._deliver(kind, seq, now, event.payload)
+            self._deliver(kind, seq, now, bytes(event.payload))
 
     def _submit(self, *payloads: bytes) -> None:
         def mcast(now: float) -> None:

@@ -30,6 +30,7 @@ from transport.service import Multicast, Service
 MAX_NAME = 128  # bytes, CPG_MAX_NAME_LENGTH
 MAX_MESSAGE = 1 << 20
 MAX_LOCAL_MEMBERS = 4096
+_LEAST_VIEW = 16384  # bytes above which a view is cheaper than a copy
 _VERSION = 1
 _JOIN, _LEAVE, _MESSAGE, _FRAGMENT = 1, 2, 3, 4
 _HEAD = struct.Struct("!BBII")  # version, kind, pid, length of the group name that follows
@@ -66,12 +67,13 @@ class GroupChange:
 class GroupMessage:
     """A message to a group that has a local member.
 
+    payload:  a view of the ring's message if it is large, to save a copy.
     fragment: True if the payload is a part of a message of libcpg that is larger than MAX_MESSAGE.
     """
 
     group: bytes
     sender: Member
-    payload: bytes
+    payload: bytes | memoryview
     fragment: bool = False
 
 
@@ -243,7 +245,7 @@ def _check_name(group: bytes) -> None:
         raise BadArgument(f"a group name must be 1 to {MAX_NAME} bytes long; this one has {len(group)}")
 
 
-def _decode(data: bytes, offset: int) -> tuple[int, bytes, int, bytes]:
+def _decode(data: bytes, offset: int) -> tuple[int, bytes, int, bytes | memoryview]:
     """Return (kind, group, pid, body). Uses a single struct for speed. Raises WireError."""
     name = offset + _HEAD.size
     if len(data) < name:
@@ -254,7 +256,7 @@ def _decode(data: bytes, offset: int) -> tuple[int, bytes, int, bytes]:
     start = name + length
     if length > MAX_NAME or start > len(data):
         raise WireError(f"invalid group name length {length} in a message of {len(data) - offset} bytes")
-    return kind, data[name:start], pid, data[start:]
+    return kind, data[name:start], pid, memoryview(data)[start:] if len(data) > _LEAST_VIEW else data[start:]
 
 
 def _decode_state(blob: bytes) -> list[tuple[bytes, int]]:

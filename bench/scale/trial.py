@@ -132,7 +132,7 @@ class Trial:
 
     def _on_event(self, node: NodeId, event: Verdict | GroupMessage | GroupChange) -> None:
         if isinstance(event, GroupMessage):
-            self._heard(node, event.sender.node, event.payload)
+            self._heard(node, event.sender.node, bytes(event.payload))
         elif isinstance(event, GroupChange):
             self._members[node] = len(event.members)
         else:

@@ -47,7 +47,7 @@ class Client(Protocol):
         """
         ...
 
-    def send_event(self, message: bytes, payload: bytes = b"") -> None:
+    def send_event(self, message: bytes, payload: bytes | memoryview = b"") -> None:
         """Send an event, which continues with `payload`.
 
         Events are queued in a limited buffer. If it overflows, the program is disconnected.

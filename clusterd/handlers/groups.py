@@ -137,7 +137,7 @@ class ProcessGroups:
             member.on_message(event)
         if not found.inside or event.fragment:
             return
-        payload, is_first = event.payload, not found.messages
+        payload, is_first = bytes(event.payload), not found.messages
         found.messages.append((*event.sender, payload))
         found.size += len(payload) + MESSAGE_COST
         if found.size >= EVENT_BYTES:

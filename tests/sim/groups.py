@@ -119,7 +119,7 @@ class Processes:
             case GroupChange():
                 self._life(node).events.append(ViewChanged(now, event))
             case GroupMessage():
-                self._life(node).events.append(Received(now, event.group, event.sender, event.payload))
+                self._life(node).events.append(Received(now, event.group, event.sender, bytes(event.payload)))
             case _:
                 pass
 

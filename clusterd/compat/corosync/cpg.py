@@ -324,7 +324,7 @@ class Membership:
 
     def _on_fragment(self, message: GroupMessage) -> None:
         """Pass on a part of a large message, but not if parts before it are missing."""
-        fragment = wire.decode_fragment(message.payload)
+        fragment = wire.decode_fragment(bytes(message.payload))
         if fragment is None:
             return
         if fragment.part == Part.FIRST:

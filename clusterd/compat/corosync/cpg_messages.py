@@ -216,7 +216,7 @@ def message_head(message: GroupMessage) -> bytes:
 
 def message_events(message: GroupMessage) -> list[bytes]:
     """Return the events for a message that is larger than MAX_PAYLOAD: two fragments."""
-    payload = message.payload
+    payload = bytes(message.payload)
     halves = (Part.FIRST, payload[:MAX_PAYLOAD]), (Part.LAST, payload[MAX_PAYLOAD:])
     return [fragment_event(message.group, message.sender, Fragment(len(payload), *half)) for half in halves]
 

@@ -83,7 +83,7 @@ class Connection:
         self._requests: deque[bytes] = deque()  # those that were taken from it
         self._scheduled = False
         self._blocked = False  # the session has postponed the first request
-        self._events: deque[tuple[bytes, bytes]] = deque()
+        self._events: deque[tuple[bytes, bytes | memoryview]] = deque()
         self._queued = 0  # bytes in `_events`
         self._owed = 0  # bytes to send for events that are in the ring
         self._flushing = False
@@ -185,7 +185,7 @@ class Connection:
         else:
             self.disconnect("it does not read its responses")
 
-    def send_event(self, message: bytes, payload: bytes = b"") -> None:
+    def send_event(self, message: bytes, payload: bytes | memoryview = b"") -> None:
         if self.closed:
             return
         self._events.append((message, payload))

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from clusterd.compat.ipc.mapped_file import MappedFile
 from clusterd.compat.ipc.messages import REQUEST_HEADER
@@ -108,7 +108,7 @@ class OutputRing(_Ring):
         super().__init__(header, data, max_message)
         self._read_position = 0  # the client's, when it was last read
 
-    def write(self, messages: Iterable[tuple[bytes, bytes]]) -> int:
+    def write(self, messages: Iterable[tuple[bytes, bytes | memoryview]]) -> int:
         """Write the first messages, as many as there is room for. Return their number.
 
         messages: each in two parts, so that a large payload need not be copied behind its header.
@@ -116,7 +116,7 @@ class OutputRing(_Ring):
         Raises OSError if the client has damaged the ring.
         """
         free = self._free()
-        parts: list[bytes] = []
+        parts: list[bytes | memoryview] = []
         total = count = 0
         for head, payload in messages:
             length = len(head) + len(payload)
@@ -134,7 +134,7 @@ class OutputRing(_Ring):
             if count == MAX_CHANGE:
                 break
         if count:
-            self._append(parts, total)
+            self._append(parts if len(parts) <= _MAX_PARTS else [b"".join(parts)], total)
             self._semaphore.add(count)
         return count
 
@@ -149,15 +149,25 @@ class OutputRing(_Ring):
         self._read_position = position
         return self._free()
 
-    def _append(self, parts: Sequence[bytes], total: int) -> None:
+    def _append(self, parts: list[bytes | memoryview], total: int) -> None:
         start = self._position
         room = self._size - start
         if total <= room:
-            written = os.pwritev(self._data, parts if len(parts) <= _MAX_PARTS else (b"".join(parts),), start)
+            written = os.pwritev(self._data, parts, start)
         else:
-            view = memoryview(b"".join(parts))
-            written = os.pwrite(self._data, view[:room], start) + os.pwrite(self._data, view[room:], 0)
+            before, after = _split(parts, room)
+            written = os.pwritev(self._data, before, start) + os.pwritev(self._data, after, 0)
         if written != total:
             raise OSError("no space left in /dev/shm")
         self._position = (start + total) % self._size
         os.pwrite(self._header, _WORD.pack(self._position // 4), _WRITE_AT)
+
+
+def _split(parts: list[bytes | memoryview], size: int) -> tuple[list[bytes | memoryview], list[bytes | memoryview]]:
+    """Return the first `size` bytes and the rest, without copying them. The parts must have more than `size` bytes."""
+    index = 0
+    while size >= len(parts[index]):
+        size -= len(parts[index])
+        index += 1
+    view = memoryview(parts[index])
+    return [*parts[:index], view[:size]], [view[size:], *parts[index + 1 :]]

@@ -22,7 +22,7 @@ class FakeClient:
     def respond(self, message: bytes) -> None:
         self.responses.append(message)
 
-    def send_event(self, message: bytes, payload: bytes = b"") -> None:
+    def send_event(self, message: bytes, payload: bytes | memoryview = b"") -> None:
         self.events.append(message + payload)
 
     def resume(self) -> None:
