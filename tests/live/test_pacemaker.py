@@ -81,7 +81,7 @@ def test_pcs_names_the_command_that_adds_nodes(cluster: Pacemaker) -> None:
     """pcs checks corosync.conf in the same way before each change, but only `node add` needs pcsd to get there."""
     host = cluster.hosts[0]
     refused = host.run_line("pcs cluster config update totem token=5000", check=False)
-    assert refused.returncode != 0 and "run `clusterctl add ADDR` on the new host" in refused.stderr, refused
+    assert refused.returncode != 0 and "run_clusterctl_add_on_the_new_host" in refused.stderr, refused
     assert host.run_line("crm corosync get nodelist.node.name").stdout.split() == ["n1", "n2", "n3"]
 
 

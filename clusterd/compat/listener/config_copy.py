@@ -24,10 +24,9 @@ _NOTICE = (
 )
 _GUARD = (
     b"\n# pcs refuses to save a section with such a name, and prints the name.\n"
-    b"clusterd: this file is only a copy. To add a node, run `clusterctl add ADDR` on the new host. "
-    b"For other changes, see `clusterctl --help` {\n    copy: yes\n}\n"
+    b"clusterd:this_is_a_copy.to_add_a_node_run_clusterctl_add_on_the_new_host {\n    copy: yes\n}\n"
 )
-"""The end of the copy. pcs would drop an empty section, and crmsh 4 could not read this one without the first colon."""
+"""The end of the copy. corosync refuses spaces in a name, crmsh 4 needs the colon, and pcs drops an empty section."""
 _VERSION = re.compile(rb"^\s*config_version\s*:\s*(\d+)", re.MULTILINE)
 _RETRY = 1.0
 CHECK_INTERVAL = 60.0
