@@ -3,8 +3,9 @@
 Receiving: datagram -> security (open, replay window) -> links, or fragments -> Totem -> events.
 Sending:   submit -> Totem (packed during the token visit) -> sealed once -> the current path to each peer.
 
-Peers whose path cannot carry a frame in one datagram receive it in fragments sized for the smallest of these paths.
-Each frame is therefore sealed in at most two forms: whole and in fragments.
+Peers whose path cannot carry a frame in one datagram receive it in pieces sized for the smallest of these paths. Each
+frame is therefore sealed in at most two forms: whole and in pieces. The pieces are sealed together, as a train, unless
+a peer is too old for that or frames have just been lost. In those cases, they are fragments, which are sealed alone.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from transport.link.packets import PING
 from transport.link.path import NEVER
 from transport.link.status import PathRow
 from transport.probe.wire import PREFIX
+from transport.security import sealed_trains
 from transport.security.key_exchange import ClusterKeyReceived, RemovalNotice, SenderKeyExchanged, SessionEstablished
 from transport.security.packet_protection import PacketProtection
 from transport.security.session import Rejection
@@ -78,6 +80,9 @@ MAX_PROBE_EVENTS = 256
 """Probes are dropped while this many events are waiting. The daemon takes about 20 microseconds to handle a probe, and
 anybody can send any number of them."""
 
+FRAGMENTS_AFTER_LOSS = 1.0
+"""Seconds after a resent message for which nothing is sealed as a train. Forged pieces cannot spoil fragments."""
+
 _REJECTED = {
     Rejection.CLUSTER_KEY: "{} uses a different cluster key: copy authkey from a member to the node without quorum",
     Rejection.IDENTITY: "{} or this node has an identity other than the listed one: run `clusterctl doctor` on both",
@@ -105,6 +110,7 @@ class Endpoint:
         """True while this node sends and receives."""
         self.accepts_probes = False
         """True while a network measurement on this node needs ProbeReceived events."""
+        self._trains_from = -NEVER  # frames are not sealed as trains before this time
         self._stopped = False  # permanently, by stop()
         self._started = False  # start() was called
         self._idle = False  # no part had output when last polled, and no input has arrived since
@@ -156,6 +162,11 @@ class Endpoint:
                     self._on_probe(link, source, data, now)
                 continue
             sender, payload = opened.sender, opened.payload
+            if opened.pieces:
+                size = len(payload) + sealed_trains.TAG + opened.pieces * sealed_trains.HEAD
+                links.count_received(sender, link, size, opened.pieces)
+                self.srp.receive(sender, payload, now)
+                continue
             links.count_received(sender, link, len(data))
             if opened.ring:
                 frame = reassembler.receive(sender, payload, now)
@@ -387,6 +398,8 @@ class Endpoint:
         whole: list[tuple[NodeId, LinkId, Address]] = []
         cut: list[tuple[NodeId, LinkId, Address]] = []
         smallest = size
+        if send.redundant and send.kind == "mcast":
+            self._trains_from = now + FRAGMENTS_AFTER_LOSS
         for peer in send.to:
             for link, address, room in self.links.route(peer, send.redundant):
                 budget = room - WHOLE_OVERHEAD
@@ -398,9 +411,19 @@ class Endpoint:
         if whole:
             self._send_data(whole, [self.security.seal_ring(b"\x00" + send.frame, now)], single, now)
         if cut:
-            name = send.frame[:MCAST_HEAD] if send.kind == "mcast" else b""
-            pieces = self._fragmenter.split(send.frame, smallest, name)
-            self._send_data(cut, [self.security.seal_ring(piece, now) for piece in pieces], single, now)
+            self._send_data(cut, self._seal_pieces(send, cut, smallest, now), single, now)
+
+    def _seal_pieces(
+        self, send: Send, ways: list[tuple[NodeId, LinkId, Address]], budget: int, now: float
+    ) -> list[bytes]:
+        """Return the datagrams of a frame for paths that carry at most `budget` bytes of it in one datagram."""
+        multicast = send.kind == "mcast"
+        size = sealed_trains.piece_size(len(send.frame), budget + WHOLE_OVERHEAD)
+        allowed = multicast and size and now >= self._trains_from
+        if allowed and all(self.links.opens_trains(peer, link) for peer, link, _ in ways):
+            return self.security.seal_train(send.frame, size, now)
+        pieces = self._fragmenter.split(send.frame, budget, send.frame[:MCAST_HEAD] if multicast else b"")
+        return [self.security.seal_ring(piece, now) for piece in pieces]
 
     def _send_data(
         self, ways: list[tuple[NodeId, LinkId, Address]], datagrams: list[bytes], single: bool, now: float

@@ -22,7 +22,7 @@ from typing import Protocol
 from tests.sim.clock import Clock
 from tests.sim.network import BASE_PORT, IP_UDP, Address, Network
 from transport.ids import LinkId, NodeId
-from transport.security.handshake import COOKIE, HANDSHAKE_INIT, RING
+from transport.security.handshake import COOKIE, HANDSHAKE_INIT, RING, TRAIN
 
 TICK = {"replay": 0.01, "reflect": 0.01, "copy": 0.01, "forge": 0.01, "flood": 0.002}  # seconds between two attacks
 BURST = 8  # packets of a flood at a time: 4,000 per second
@@ -34,6 +34,7 @@ HEADERS = {  # by packet type: field offsets in the outer header and in a handsh
     3: (0, 1, 2, 4, 8, 24),
     4: (0, 1, 2, 3, 4, 8, 16),
     5: (0, 1, 2, 4, 8, 16),
+    6: (0, 1, 2, 3, 4, 8, 16, 23, 24),
 }
 
 
@@ -168,7 +169,8 @@ class Attacker:
                 data = forge(data, random)
         if data == captured.data:
             old = self._was_delivered(node, data) if data[1] == RING else captured.lives[1] > 0
-        self._send(kind, node, link, source, data, old)
+        # A piece of a train is refused only with the whole train, and a node does not count lost pieces.
+        self._send(kind, node, link, source, data, old and data[1] != TRAIN)
 
     def _was_delivered(self, node: NodeId, data: bytes) -> bool:
         """Return True if this packet was sent to the node before.

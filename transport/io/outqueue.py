@@ -113,8 +113,10 @@ class OutQueue:
 
     def _send(self, address: Address, batch: list[bytes]) -> list[bytes]:
         """Send until the socket is full. Return the unsent datagrams."""
+        if len(batch) == 1:
+            return [] if self._send_one(address, batch[0]) else batch
         sent = 0
-        for run in split_trains(batch) if self.gso and len(batch) > 1 else ([data] for data in batch):
+        for run in split_trains(batch) if self.gso else ([data] for data in batch):
             if len(run) > 1 and self._send_train(address, run):
                 sent += len(run)
                 continue

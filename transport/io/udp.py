@@ -33,6 +33,7 @@ from transport.io.sockopts import (
 )
 from transport.link.events import Address
 from transport.link.mtu import headers
+from transport.security.sealed_trains import TrainJoiner
 
 Datagram = tuple[LinkId, Address, bytes]
 Cut = Literal["both", "in", "out"]
@@ -108,6 +109,7 @@ class UdpSockets:
         self._cuts_out: set[tuple[str, LinkId]] = set()
         self._buffer = bytearray(65536)
         self._view = memoryview(self._buffer)
+        self._joiner = TrainJoiner(self._buffer)
         self._retry: asyncio.TimerHandle | None = None
         self._pending_troubles: list[SocketTrouble] = []  # reported in the next iteration of the loop
         self._closed = False
@@ -318,6 +320,9 @@ class UdpSockets:
                 self.stats.cut_in += max(1, -(-size // max(1, segment)))
             elif segment >= size:
                 batch.append((link, address, bytes(view[:size])))
+            elif (train := self._joiner.join(size, segment)) is not None:
+                batch.append((link, address, train))
+                self.stats.datagrams += (size - 1) // segment  # the batch counts it once
             else:
                 batch += [(link, address, bytes(view[at : min(at + segment, size)])) for at in range(0, size, segment)]
             if once:

@@ -160,13 +160,13 @@ class Links:
         if not self._unanswered:  # the path may have skipped its next ping
             self._set_deadline()
 
-    def count_received(self, peer: NodeId, link: LinkId, size: int) -> None:
-        """Count an authentic datagram from `peer` with `size` bytes of UDP payload, received on `link`."""
+    def count_received(self, peer: NodeId, link: LinkId, size: int, count: int = 1) -> None:
+        """Count authentic datagrams from `peer`, received on `link`, with `size` bytes of UDP payload together."""
         path = self._paths.get((peer, link))
         if path is None:
             self.stats.strays += 1
             return
-        path.rx_packets += 1
+        path.rx_packets += count
         path.rx_bytes += size
 
     def count_sent(self, peer: NodeId, link: LinkId, size: int, now: float, count: int = 1) -> None:
@@ -247,6 +247,11 @@ class Links:
         """Return True if several datagrams may be sent in one call on this path (see trains.py)."""
         path = self._paths.get((peer, link))
         return path is None or path.trains.passing
+
+    def opens_trains(self, peer: NodeId, link: LinkId) -> bool:
+        """Return True if the peer has reported on this path that it opens frames that are sealed as a whole train."""
+        path = self._paths.get((peer, link))
+        return path is not None and path.peer_opens_trains
 
     def all_addresses(self, peer: NodeId) -> list[tuple[LinkId, Address]]:
         """Return (link, address) for every path to `peer`, up or not.

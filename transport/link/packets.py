@@ -9,7 +9,8 @@ are decoded. docs/protocol-links.md describes them. All fields are big-endian an
     PROBE_ACK  type 0x04, flags, id u64, size u16
 
 Ping flags: bit 0 is set if the sender receives the peer's pings on this link, bit 1 if the id contains the counters
-used by restore_detector.py. All other bits are sent as zero and ignored on receipt.
+used by restore_detector.py, bit 2 if the sender opens TRAIN datagrams (transport/security/sealed_trains.py). All other
+bits are sent as zero and ignored on receipt.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from transport.ids import RingId
 PING, PONG, PROBE, PROBE_ACK = 0x01, 0x02, 0x03, 0x04
 _RECEIVING = 0x01
 _HAS_COUNTERS = 0x02
+_OPENS_TRAINS = 0x04
 
 _PING = struct.Struct("!BBQ")
 _PONG = struct.Struct("!BBQQHI")
@@ -37,15 +39,17 @@ class Ping:
     id:           unique on the sender's path.
     receiving:    the sender receives the peer's pings on this link.
     has_counters: the id contains the counters used by restore_detector.py. Older versions send arbitrary ids.
+    opens_trains: the sender opens TRAIN datagrams. Older versions drop them.
     """
 
     id: int
     receiving: bool
     has_counters: bool = False
+    opens_trains: bool = False
 
     def encode(self) -> bytes:
         flags = (_RECEIVING if self.receiving else 0) | (_HAS_COUNTERS if self.has_counters else 0)
-        return _PING.pack(PING, flags, self.id)
+        return _PING.pack(PING, flags | (_OPENS_TRAINS if self.opens_trains else 0), self.id)
 
 
 @dataclass(slots=True)
@@ -92,7 +96,7 @@ def decode(payload: bytes) -> Ping | Pong | Probe | ProbeAck:
     kind = payload[0] if size else -1
     if kind == PING and size == _PING.size:
         _, flags, number = _PING.unpack(payload)
-        return Ping(number, bool(flags & _RECEIVING), bool(flags & _HAS_COUNTERS))
+        return Ping(number, bool(flags & _RECEIVING), bool(flags & _HAS_COUNTERS), bool(flags & _OPENS_TRAINS))
     if kind == PONG and size == _PONG.size:
         _, _, number, seq, rep, incarnation = _PONG.unpack(payload)
         return Pong(number, RingId(seq, rep, incarnation))

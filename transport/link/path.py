@@ -78,6 +78,7 @@ class Path:
         "link",
         "mtu",
         "name",
+        "peer_opens_trains",
         "peer_receives",
         "ping_received_at",
         "quality",
@@ -122,6 +123,7 @@ class Path:
         self.answered_ping_at = -NEVER  # send time of the newest ping that was answered
         self.ping_received_at = -NEVER  # when the peer's last ping arrived
         self.peer_receives = False  # the `receiving` flag in the peer's last ping
+        self.peer_opens_trains = False  # its `opens_trains` flag
         self.tx_packets = self.rx_packets = self.tx_bytes = self.rx_bytes = 0
         self._phase = phase
         self._next_probe = first_id
@@ -262,7 +264,7 @@ class Path:
                 self._down_at = now + timeout - slack if self.up else NEVER
             self._ping_sent_at = now
             self._refused_pinged = self._refused_at > -NEVER
-        return Ping(number, self.is_receiving(now), has_counters=True)
+        return Ping(number, self.is_receiving(now), has_counters=True, opens_trains=True)
 
     def next_handshake_address(self) -> Address:
         """Return the address for the next handshake.
@@ -302,7 +304,7 @@ class Path:
     def on_ping(self, ping: Ping, source: Address, now: float) -> None:
         """Handle an authentic ping from the peer, sent from `source`."""
         self.ping_received_at = now
-        self.peer_receives = ping.receiving
+        self.peer_receives, self.peer_opens_trains = ping.receiving, ping.opens_trains
         if ping.has_counters and self.restore_detector.receive_ping_id(ping.id):
             self.restore_suspected = True
         if self.disabled is not None:

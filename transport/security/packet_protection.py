@@ -6,6 +6,7 @@ use unbounded memory. Dropped datagrams are counted in `dropped`.
 
     open()            takes any datagram; returns its payload, or None if it was handled here or dropped
     seal_ring()       seals a payload once for all peers and links, with this node's sender key
+    seal_train()      does the same for a frame that needs several datagrams
     seal_session()    seals a payload for one peer on one link
     poll_handshake()  returns an init if one is due on a path; call it before every ping
     poll_transmit()   returns responses, cookies, acks and first keys, to be sent back to where a datagram came from
@@ -30,7 +31,7 @@ from transport.ids import LinkId, NodeId
 from transport.probe.wire import PREFIX
 from transport.security import handshake
 from transport.security import messages as wire
-from transport.security.handshake import RING, SESSION, VERSION, Address
+from transport.security.handshake import RING, SESSION, TRAIN, VERSION, Address
 from transport.security.key_exchange import (
     DropCounters,
     KeyExchange,
@@ -39,7 +40,7 @@ from transport.security.key_exchange import (
 )
 from transport.security.keyring import IDENTITY_GENERATION, ClusterKey, Keyring
 from transport.security.replay import DUPLICATE, FRESH
-from transport.security.sender_keys import RENEW_PACKETS, OwnKeys
+from transport.security.sender_keys import RENEW_PACKETS, OwnKeys, PeerKey, SenderKey
 from transport.security.session import CLONE_MEMORY, PENDING_LIFE, Pair, PeerSession, Rejection
 from transport.security.session_table import SecuritySend, SessionTable
 
@@ -54,12 +55,14 @@ RETRY_MAX: Final = 2.0
 class AuthenticPayload:
     """The payload of an authentic datagram.
 
-    ring: the datagram was sealed with its sender's key for all peers, not in the session with this node.
+    ring:   the datagram was sealed with its sender's key for all peers, not in the session with this node.
+    pieces: the number of datagrams in the train that this one has completed; 0 if it was sealed alone.
     """
 
     sender: NodeId
     ring: bool
     payload: bytes
+    pieces: int = 0
 
 
 class PacketProtection:
@@ -139,7 +142,7 @@ class PacketProtection:
                 self.dropped.malformed += 1
             return None
         kind = data[1]
-        if kind == RING:
+        if kind in (RING, TRAIN):
             return self._open_ring(data, now)
         if kind == SESSION:
             return self._open_session(data, link, source, now)
@@ -152,24 +155,34 @@ class PacketProtection:
         if key is None:
             self.dropped.unknown_sender += 1
             return None
-        window = key.window
-        verdict = window.check(counter)
+        verdict = key.window.check(counter)
         if verdict != FRESH:
             if verdict == DUPLICATE:
                 self.dropped.duplicates += 1
             else:
                 self.dropped.replayed += 1
             return None
+        if data[1] == RING:
+            return self._decrypt_ring(key, counter, data[:16], data[16:], now)
         try:
-            header = data[:16]  # inline, because every message of the cluster passes through here
-            payload = key.decrypt(b"\0\0\0\0" + header[8:], data[16:], header)
+            sealed = key.trains.add_piece(data)
+        except WireError:
+            self.dropped.malformed += 1
+            return None
+        return None if sealed is None else self._decrypt_ring(key, counter, data[:16], sealed, now)
+
+    def _decrypt_ring(
+        self, key: PeerKey, counter: int, header: bytes, sealed: bytes | memoryview, now: float
+    ) -> AuthenticPayload | None:
+        try:
+            payload = key.decrypt(b"\0\0\0\0" + header[8:], sealed, header)
         except InvalidTag:
             self.dropped.not_authentic += 1
             return None
-        window.mark(counter)
+        key.window.mark(counter)
         if not key.used:
             self._advance_deadline(self._exchange.peer_keys.on_first_use(key, now))
-        return AuthenticPayload(key.sender, True, payload)
+        return AuthenticPayload(key.sender, True, payload, header[3])
 
     def _open_session(self, data: bytes, link: LinkId, source: Address, now: float) -> AuthenticPayload | None:
         index, counter = _KEY_AND_COUNTER.unpack_from(data, 4)
@@ -229,10 +242,17 @@ class PacketProtection:
 
     def seal_ring(self, plaintext: bytes, now: float) -> bytes:
         """Return a RING datagram that all peers can open. It is 32 bytes longer than `plaintext`."""
+        return self._sender_key(now).seal(plaintext)
+
+    def seal_train(self, frame: bytes, size: int, now: float) -> list[bytes]:
+        """Return TRAIN datagrams that all peers can open together. size: see `piece_size` in sealed_trains.py."""
+        return self._sender_key(now).seal_train(frame, size)
+
+    def _sender_key(self, now: float) -> SenderKey:
         key = self._own_keys.current
         if key.counter == RENEW_PACKETS:
             self._advance_deadline(now)
-        return key.seal(plaintext)
+        return key
 
     def seal_session(self, peer: NodeId, link: LinkId, plaintext: bytes, now: float) -> bytes | None:
         """Return a SESSION datagram for this peer on this link (0..7), or None if no session may carry `plaintext`.

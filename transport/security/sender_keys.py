@@ -23,8 +23,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from transport.core import Entropy
 from transport.ids import NodeId
-from transport.security.handshake import RING, VERSION
+from transport.security.handshake import RING, TRAIN, VERSION
 from transport.security.replay import ReplayWindow
+from transport.security.sealed_trains import TAG, TrainCollector, cut_train
 
 RENEW_AFTER: Final = 120.0
 RENEW_PACKETS: Final = 1 << 22
@@ -64,6 +65,14 @@ class SenderKey:
         self.counter += 1
         header = self._prefix + counter
         return header + self._encrypt(_ZERO4 + counter, plaintext, header)
+
+    def seal_train(self, frame: bytes, size: int) -> list[bytes]:
+        """Return TRAIN datagrams with pieces of `size` bytes (sealed_trains.py), and advance the counter by one."""
+        count = -(-(len(frame) + TAG) // size)
+        counter = self.counter.to_bytes(8, "big")
+        self.counter += 1
+        header = bytes((VERSION, TRAIN, 0, count)) + self._prefix[4:] + counter
+        return cut_train(header, self._encrypt(_ZERO4 + counter, frame, header), size)
 
 
 class OwnKeys:
@@ -125,7 +134,18 @@ class PeerKey:
     compromised: a node that has since been removed holds it too.
     """
 
-    __slots__ = ("compromised", "decrypt", "expires", "incarnation", "key", "key_id", "sender", "used", "window")
+    __slots__ = (
+        "compromised",
+        "decrypt",
+        "expires",
+        "incarnation",
+        "key",
+        "key_id",
+        "sender",
+        "trains",
+        "used",
+        "window",
+    )
 
     def __init__(self, sender: NodeId, key_id: int, key: bytes, floor: int, incarnation: int) -> None:
         self.sender = sender
@@ -133,6 +153,7 @@ class PeerKey:
         self.key = key
         self.incarnation = incarnation
         self.window = ReplayWindow(floor)
+        self.trains = TrainCollector()
         self.used = False
         self.compromised = False
         self.expires = float("inf")

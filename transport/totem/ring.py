@@ -39,9 +39,9 @@ ACCELERATE_FROM = 8
 """With at least this many datagrams, counting every copy, multicasts are sent after the token, so that the next member
 can send at the same time. With fewer datagrams, sending the token first would only delay stability."""
 ACCELERATED_WINDOW = 16  # the most multicasts sent after the token
-STRETCH = 16
-"""The maximum number of datagrams per multicast while the backlog is long and nothing is lost. Larger multicasts reduce
-overhead."""
+STRETCH = 64
+"""The maximum number of datagrams per multicast while nothing is lost. Larger multicasts reduce overhead."""
+TRAIN_BYTES = 63_000  # with the headers of its datagrams, a multicast of this size fits into one train
 FRAGMENT_HEAD = 16  # bytes that the links add to each datagram, rounded up
 REQUEST_INTERVAL = 0.002  # seconds before the same gap is requested again; doubles if no progress is made
 REQUEST_INTERVAL_MAX = 0.064
@@ -427,12 +427,10 @@ class Ring:
         limit = self.allowance(source.waiting)
         sent = 0
         room = self.frame_budget - MCAST_HEAD
-        large = self._stretch * (self.frame_budget - FRAGMENT_HEAD) - MCAST_HEAD
-        if limit < large:  # with many members, a large multicast from each would be too much
-            large = room
+        large = min(self._stretch, TRAIN_BYTES // self.frame_budget) * (self.frame_budget - FRAGMENT_HEAD) - MCAST_HEAD
         window, fresh, seq = self.window, self.fresh, token.seq
         while limit > 0:
-            item = source.next_body(large if source.waiting > large > room else room)
+            item = source.next_body(max(room, min(large, limit)))
             if item is None:
                 break
             seq += 1

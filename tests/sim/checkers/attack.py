@@ -19,6 +19,7 @@ from transport.ids import NodeId, RingId
 from transport.link.fragments import MAX_PARTIAL_BYTES, MAX_PARTIAL_FRAMES
 from transport.security.handshake import MAX_SOURCES
 from transport.security.packet_protection import MAX_SESSION_MESSAGES
+from transport.security.sealed_trains import MAX_INCOMPLETE
 from transport.security.sender_keys import MAX_KEYS
 from transport.security.session import MAX_PENDING
 from transport.security.session_table import MAX_SENDS, MAX_TOMBSTONES
@@ -62,6 +63,8 @@ def tables(node: Node) -> Iterable[tuple[str, int, int]]:
     yield "addresses with a valid cookie", len(peering._gate._sources), MAX_SOURCES
     yield "messages for other nodes", len(security.session_messages), MAX_SESSION_MESSAGES
     yield "sender keys", len(security._peer_keys), MAX_KEYS * pairs
+    for key in security._peer_keys.values():
+        yield f"incomplete trains from node {key.sender}", len(key.trains._trains), MAX_INCOMPLETE
     for sender, partial in sorted(node.endpoint._reassembler._senders.items()):
         yield f"incomplete frames from node {sender}", len(partial.partial), MAX_PARTIAL_FRAMES
         yield f"bytes of incomplete frames from node {sender}", partial.cost, MAX_PARTIAL_BYTES

@@ -14,6 +14,8 @@ from transport.io.outqueue import DATA_BYTES, URGENT_MAX, OutQueue
 from transport.io.sockopts import SocketTrouble, open_socket, set_gro, supports_gso
 from transport.io.udp import Datagram, UdpSockets
 from transport.link.events import Address
+from transport.security.sealed_trains import HEAD
+from transport.security.sender_keys import SenderKey
 
 HOSTS = {4: ("127.99.0.1", "127.99.0.2"), 6: ("::1", "::1")}
 
@@ -102,6 +104,18 @@ def test_every_datagram_arrives_whole_and_in_order(world: World, family: int, gs
         assert b.sockets.stats.reads < len(sent) / 2
     if not gro:
         assert b.sockets.stats.reads == len(sent)
+
+
+def test_a_sealed_train_that_arrives_in_one_call_is_joined(world: World) -> None:
+    """The core gets one datagram with all pieces."""
+    if not (kernel_supports(supports_gso) and kernel_supports(lambda sock: set_gro(sock, True))):
+        pytest.skip("the kernel does not carry trains")
+    a, b = world.open_end("127.99.0.1"), world.open_end("127.99.0.2")
+    train = SenderKey(1, bytes(32), 0.0).seal_train(bytes(5000), 1400)
+    a.sockets.send(0, b.addresses[0], train)
+    world.until(lambda: bool(b.received))
+    assert [data[HEAD:] for data in b.data] == [b"".join(data[HEAD:] for data in train)]
+    assert b.sockets.stats.datagrams == len(train)
 
 
 def test_all_sockets_are_read_before_the_core_sees_anything(world: World) -> None:

@@ -35,7 +35,7 @@ def test_a_probe_is_padded_to_its_length() -> None:
 
 def test_unknown_flags_are_ignored() -> None:
     """Unknown flag bits are ignored, as later versions may use them."""
-    assert decode(bytes.fromhex("01ff0000000000000001")) == Ping(1, True, True)
+    assert decode(bytes.fromhex("01ff0000000000000001")) == Ping(1, True, True, True)
 
 
 @given(st.binary(max_size=64))

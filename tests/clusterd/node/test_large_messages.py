@@ -1,0 +1,81 @@
+"""Tests when whole nodes seal a large message as a train, and when in fragments."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from tests.clusterd.memory import MemoryCluster
+from transport.endpoint import FRAGMENTS_AFTER_LOSS
+from transport.groups import GroupMessage
+from transport.link.packets import Ping
+from transport.link.path import Path
+from transport.security.handshake import TRAIN
+
+MESSAGE = bytes(range(256)) * 100
+
+
+class WatchedCluster(MemoryCluster):
+    """Three members of a group. Counts the datagrams by type, and loses all trains while `spoiling` is True."""
+
+    def __init__(self) -> None:
+        self.types: Counter[int] = Counter()
+        self.spoiling = False
+        super().__init__(3)
+        self.run(3.0)
+        for number, host in self.hosts.items():
+            host.node.groups.join(b"g", 1)
+            host.node.pump(self.now)
+            self.process_output(number)
+        self.run(1.0)
+
+    def _carry(self, sender: int, link: int, address: tuple[str, int], data: bytes) -> None:
+        self.types[data[1]] += 1
+        if not (self.spoiling and data[1] == TRAIN):
+            super()._carry(sender, link, address, data)
+
+    def send(self) -> int:
+        """Send MESSAGE from node 1, check that all nodes deliver it, and return the number of TRAIN datagrams."""
+        self.types.clear()
+        for host in self.hosts.values():
+            host.events.clear()
+        node = self.hosts[1].node
+        node.groups.multicast(b"g", 1, MESSAGE)
+        self.run_action(1, lambda: node.send_group_messages(False, self.now))
+        self.run(0.2)
+        for host in self.hosts.values():
+            assert [bytes(event.payload) for event in host.events if isinstance(event, GroupMessage)] == [MESSAGE]
+        return self.types[TRAIN]
+
+
+def test_a_large_message_is_one_train() -> None:
+    """It is sealed once, and both peers get the same 18 datagrams."""
+    cluster = WatchedCluster()
+    key = cluster.hosts[1].node.endpoint.security._own_keys.current
+    before = key.counter
+    assert cluster.send() == 2 * 18
+    assert key.counter - before < 10  # the others are tokens
+
+
+def test_older_peers_get_fragments(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without the flag in their pings, no TRAIN datagram is sent."""
+    make_ping = Path.make_ping
+
+    def old_ping(path: Path, address: tuple[str, int], now: float) -> Ping:
+        return replace(make_ping(path, address, now), opens_trains=False)
+
+    monkeypatch.setattr(Path, "make_ping", old_ping)
+    assert WatchedCluster().send() == 0
+
+
+def test_spoiled_trains_cannot_stop_messages() -> None:
+    """After a loss, messages travel in fragments for a while, and then in trains again."""
+    cluster = WatchedCluster()
+    cluster.spoiling = True
+    assert cluster.send() > 0
+    assert cluster.send() == 0
+    cluster.spoiling = False
+    cluster.run(FRAGMENTS_AFTER_LOSS)
+    assert cluster.send() > 0

@@ -1,0 +1,141 @@
+"""Cuts a large frame that was sealed in one call into datagrams, and collects them again.
+
+One call of the cipher costs about as much as encrypting 10 kB, so sealing each datagram would take most of the time.
+
+    TRAIN datagram   u8 1, u8 6, u8 0, u8 count, u32 key_id, u64 counter, 7 bytes mark, u8 index | piece
+                     the pieces in the order of their indexes are the AES-256-GCM of the frame and its tag;
+                     the first 16 bytes are associated data; the mark is the end of the tag
+
+If the kernel delivers all datagrams of a train in one call, `TrainJoiner` turns them into one with the index JOINED.
+
+A piece is not authentic until its train has been opened. Nobody can guess the mark, so only an attacker who has seen a
+piece can spoil its train. An attacker who knows a key_id can also displace incomplete trains. Both have the effect of
+a lost datagram: the frame is resent in fragments, which are sealed one by one (transport/link/fragments.py).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from transport.errors import WireError
+from transport.security.handshake import TRAIN, VERSION
+
+ASSOCIATED: Final = 16  # bytes at the beginning of a datagram that are authenticated
+HEAD: Final = 24  # bytes before a piece
+TAG: Final = 16
+MAX_PIECES: Final = 255
+JOINED: Final = 255  # the index of a datagram that contains all pieces
+MIN_PIECE: Final = 8  # so that no datagram is shorter than those of other types
+MAX_BYTES: Final = (256 << 10) + TAG  # of all pieces together
+MAX_INCOMPLETE: Final = 4
+"""Incomplete trains kept for each sender key. The datagrams of a train follow each other, so one is usually enough."""
+
+_INDEX: Final = HEAD - 1
+_MARK: Final = _INDEX - ASSOCIATED
+_INDEXES: Final = [bytes((index,)) for index in range(JOINED + 1)]
+_IN_ORDER: Final = bytes(range(MAX_PIECES))
+_BEGINNING: Final = bytes((VERSION, TRAIN))
+
+
+def piece_size(frame: int, payload: int) -> int:
+    """Return the size of all pieces but the last for a frame of `frame` bytes, or 0 if it is too large for a train.
+
+    payload: the most bytes in a datagram. Nearly all trains use all of them, which `TrainJoiner` handles fastest.
+    """
+    total, size = frame + TAG, payload - HEAD
+    while 0 < total % size < MIN_PIECE:
+        size -= 1
+    return size if total <= min(MAX_BYTES, size * MAX_PIECES) else 0
+
+
+def cut_train(associated: bytes, sealed: bytes, size: int) -> list[bytes]:
+    """Return the datagrams of a sealed frame, with pieces of `size` bytes."""
+    name = associated + sealed[-_MARK:]
+    return [name + _INDEXES[i] + sealed[i * size : (i + 1) * size] for i in range(associated[3])]
+
+
+class TrainJoiner:
+    """Joins the datagrams of a whole train in a receive buffer, without a step for each of them."""
+
+    __slots__ = ("_buffer", "_pieces", "_segment", "_view")
+
+    def __init__(self, buffer: bytearray) -> None:
+        self._buffer = buffer
+        self._view = memoryview(buffer)
+        self._segment = 0
+        self._pieces: list[memoryview] = []  # the place of each piece if datagrams have `_segment` bytes
+
+    def join(self, size: int, segment: int) -> bytes | None:
+        """Return one datagram with all pieces, or None unless the buffer holds exactly one train, in order.
+
+        size:    bytes in the buffer.
+        segment: bytes of each datagram but the last.
+        """
+        buffer, view = self._buffer, self._view
+        count = -(-size // segment)
+        last = (count - 1) * segment
+        if not buffer.startswith(_BEGINNING) or buffer[3] != count or size - last <= HEAD:
+            return None
+        name = bytes(view[:_INDEX])
+        if buffer[_INDEX:size:segment] != _IN_ORDER[:count] or not buffer.startswith(name, last):
+            return None
+        if segment != self._segment or len(self._pieces) < count:
+            self._segment = segment
+            self._pieces = [view[at + HEAD : at + segment] for at in range(0, size, segment)]
+        return b"".join([name, _INDEXES[JOINED], *self._pieces[: count - 1], view[last + HEAD : size]])
+
+
+class IncompleteTrain:
+    """The pieces of one train that have arrived.
+
+    name: the first bytes of all its datagrams.
+    """
+
+    __slots__ = ("missing", "name", "pieces", "size")
+
+    def __init__(self, name: bytes) -> None:
+        self.name = name
+        self.missing: int = name[3]
+        self.pieces = [b""] * self.missing
+        self.size = 0
+
+
+class TrainCollector:
+    """Collects the pieces under one sender key, in at most MAX_INCOMPLETE * MAX_BYTES bytes."""
+
+    __slots__ = ("_trains",)
+
+    def __init__(self) -> None:
+        self._trains: list[IncompleteTrain] = []  # the newest first
+
+    def add_piece(self, datagram: bytes) -> bytes | memoryview | None:
+        """Return the sealed frame if this datagram completes it, else None. Raises WireError if it cannot be a piece.
+
+        datagram: at least HEAD + MIN_PIECE bytes. A second one with the same index is ignored.
+        """
+        index = datagram[_INDEX]
+        if index == JOINED and datagram.endswith(datagram[ASSOCIATED:_INDEX]):
+            return memoryview(datagram)[HEAD:]
+        if index >= datagram[3]:
+            raise WireError("invalid piece of a train")
+        train = self._train_of(datagram)
+        if train.pieces[index]:
+            return None
+        train.pieces[index] = datagram[HEAD:]
+        train.size += len(datagram) - HEAD
+        train.missing -= 1
+        if train.missing and train.size < MAX_BYTES:
+            return None
+        self._trains.remove(train)
+        sealed = b"".join(train.pieces)
+        if train.missing or not sealed.endswith(train.name[ASSOCIATED:]):
+            raise WireError("the pieces do not form a train")
+        return sealed
+
+    def _train_of(self, datagram: bytes) -> IncompleteTrain:
+        for train in self._trains:
+            if datagram.startswith(train.name):
+                return train
+        train = IncompleteTrain(datagram[:_INDEX])
+        self._trains = [train, *self._trains[: MAX_INCOMPLETE - 1]]
+        return train
