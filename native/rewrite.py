@@ -1,10 +1,11 @@
 """Rewrites a module's source so that mypyc produces faster code. The program's behavior does not change.
 
-Three changes, none of which would help pure Python:
+Four changes, none of which would help pure Python:
 
 * A constant in capitals becomes Final, so its value is inserted where it is used.
 * A dataclass gets its `__init__`, `__eq__` and `__hash__` as source. Those that `dataclass` creates at run time would
   stay interpreted, and most allocated objects are dataclasses.
+* `isinstance(x, A | B)` becomes `isinstance(x, (A, B))`. The union would be created anew for each call.
 * A method that is replaced on an object (`tapped`, used by the simulator) calls an attribute that can be set, because
   the methods of a compiled object cannot be replaced.
 
@@ -38,10 +39,18 @@ def rewrite_source(text: str, tapped: ReplacedMethods | None = None) -> str:
     """
     tree = ast.parse(text)
     assigned = _assigned(tree)
+    for node in ast.walk(tree):
+        match node:
+            case ast.Call(func=ast.Name("isinstance"), args=[_, ast.BinOp() as union]):
+                node.args[1] = ast.Tuple(_members(union))
     tree.body = [made for node in tree.body for made in _statement(node, assigned, tapped or {})]
     at = next((at for at, node in enumerate(tree.body, 1) if _is_future(node)), 0)
     tree.body.insert(at, ast.parse("from typing import Any, Final").body[0])
     return ast.unparse(ast.fix_missing_locations(tree)) + "\n"
+
+
+def _members(union: ast.expr) -> list[ast.expr]:
+    return [*_members(union.left), *_members(union.right)] if isinstance(union, ast.BinOp) else [union]
 
 
 def _is_future(node: ast.stmt) -> bool:

@@ -351,6 +351,11 @@ class Srp(Base):
     assert module["Srp"].set_progress is not module["Base"].set_progress
 
 
+def test_a_union_in_isinstance_becomes_a_tuple() -> None:
+    """Compiled code would create the union for each call."""
+    assert "isinstance(x, (a.A, B, C))" in rewrite_source("isinstance(x, a.A | B | C)")
+
+
 def test_a_constant_changed_by_the_simulator_stays_a_variable() -> None:
     """Locks must expire within a run of twenty seconds, so compiled code must not contain their lifetime as a
     constant."""
