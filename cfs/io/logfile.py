@@ -11,11 +11,15 @@ writes from corruption. A broken frame below the `synced` of a later frame was o
 corrupted since. In that case the log is damaged: its readable prefix is returned, and nothing is cut off. Any other
 broken frame was torn by a crash. It is cut off, because it was never reported as durable.
 
+While small frames are appended, the last segment ends with up to AHEAD_BYTES of zeros. An fsync of frames that
+overwrite them need not write the file's size and blocks, and takes half the time. The zeros look like a torn frame.
+
 Frames are never changed. Dropping a tail appends a CUT frame, and compaction removes whole segments from the front.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import struct
 import zlib
@@ -32,6 +36,8 @@ SEGMENT_BYTES = 8 << 20  # size at which a new segment is started
 RETAIN_RECORDS = 10_000  # records kept before the checkpoint, for members that are behind
 RETAIN_BYTES = 8 << 20  # the same limit in bytes; the one reached first applies
 UNSYNCED_BYTES = 1 << 20  # after more than this many bytes appended with `sync=False`, the next append runs an fsync
+AHEAD_BYTES = 64 << 10
+_PAGE = 4096
 
 _MAGIC = b"\xc7CL1"
 _FRAME = struct.Struct("!4sBIIIQ")
@@ -237,6 +243,7 @@ class LogFile:
         self.synced_end = end
         self._fd = os.open(segments[-1].path, os.O_WRONLY)
         self._size = self._synced = segments[-1].size
+        self._zeros_end = 0  # the end of the zeros after the last frame; there are none if it is not above `_size`
 
     @classmethod
     def create(cls, directory: Path, after: LogPosition) -> LogFile:
@@ -276,7 +283,10 @@ class LogFile:
         """
         self.commit_index = max(self.commit_index, commit_index)
         self._start_segment_if_full()
-        self._write(self._frame(records))
+        frame = self._frame(records)
+        self._write(frame)
+        if sync and records and self._size > self._zeros_end and len(frame) < 2 * _PAGE:
+            self._write_zeros()
         end = records[-1].position if records else self.end
         if sync or self._unsynced_bytes > UNSYNCED_BYTES:
             self._sync(end)
@@ -328,7 +338,7 @@ class LogFile:
         for stray in set(self._directory.glob("*.log")) - {segment.path for segment in self._segments}:
             stray.unlink()  # incomplete; a later segment may need its name
         os.ftruncate(self._fd, self._synced)
-        self._size = self._synced
+        self._size, self._zeros_end = self._synced, 0
         self.end = self.synced_end
         if again:
             self._write(self._frame(again))
@@ -337,7 +347,26 @@ class LogFile:
         self._mark_synced(self.end)
 
     def close(self) -> None:
+        with contextlib.suppress(OSError):  # otherwise, the next start cuts off the zeros
+            self._cut_zeros()
         os.close(self._fd)
+
+    def _write_zeros(self) -> None:
+        """Fill the space after the last frame with zeros. If the disk is full, the frame is still valid."""
+        self._zeros_end = (self._size + AHEAD_BYTES) // _PAGE * _PAGE
+        with contextlib.suppress(OSError):
+            # Have the kernel cache single pages. Otherwise, it would count each later append as a write of all zeros.
+            os.ftruncate(self._fd, self._zeros_end)
+            os.posix_fadvise(self._fd, self._size, 0, os.POSIX_FADV_WILLNEED)
+            os.pwrite(self._fd, bytes(self._zeros_end - self._size), self._size)
+
+    def _cut_zeros(self) -> bool:
+        """End the segment after its last frame. Return True if it had zeros there."""
+        if self._zeros_end <= self._size:
+            return False
+        os.ftruncate(self._fd, self._size)
+        self._zeros_end = 0
+        return True
 
     def _write(self, data: bytes) -> None:
         files.write(self._fd, data, self._size)
@@ -364,12 +393,15 @@ class LogFile:
         if self._size < SEGMENT_BYTES or self.end.index < self._segments[-1].first:
             return
         self._sync(self.end)
+        if self._cut_zeros():  # in any but the last segment, they would count as damage
+            files.sync(self._fd)
         segment = self._new_segment(self._directory, self.end)
         fd = os.open(segment.path, os.O_WRONLY)
         os.close(self._fd)
         self._fd = fd
         self._segments.append(segment)
         self._size = self._synced = segment.size
+        self._zeros_end = 0
 
     @staticmethod
     def _new_segment(directory: Path, after: LogPosition) -> _Segment:

@@ -44,6 +44,7 @@ from cfs.tree.entries import StateDelta
 
 PROBE_INTERVAL = 1.0  # seconds between probes of a failed disk
 COMMIT_MARK_DELAY = 1.0  # seconds until a commit mark is written without an append
+NAP = 0.25  # seconds after an append until the worker looks for commit marks, which did not wake it
 GROUP_BYTES = 4 << 20  # a new frame begins after this many bytes of record bodies
 PROBE_BYTES = 64 << 10  # a disk with less free space still counts as full
 
@@ -81,6 +82,10 @@ class Store:
         self._failure: str | None = None
         self._probe_at = 0.0
         self._retry_at: float | None = None  # when to report the disk as working after it refused a request
+        self._napping = False  # the worker will wake up soon
+        self._held_marks: deque[MarkCommit] = deque(maxlen=1)  # submitted meanwhile
+        self._mark_lock = threading.Lock()
+        self._on_closed: Callable[[], object] = lambda: None
         self._commit_mark = 0
         self._commit_mark_due: float | None = None
         self._position = LogPosition()  # the log position of the database
@@ -117,11 +122,25 @@ class Store:
         answers: called in `loop` with each batch of answers, in order. Receipt 0 reports that the disk has failed or is
                  working again.
         """
+        # Unlike call_soon_threadsafe, this wakes the loop without holding the interpreter lock, which the loop needs.
+        waiting: deque[tuple[int, str | None]] = deque()
+        wake = open(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC), "rb", buffering=0)  # noqa: SIM115, PTH123
 
         def deliver(batch: list[tuple[int, str | None]]) -> None:
-            if not loop.is_closed():
-                loop.call_soon_threadsafe(answers, batch)
+            waiting.extend(batch)
+            os.eventfd_write(wake.fileno(), 1)
 
+        def on_wake() -> None:
+            wake.read(8)
+            if waiting:
+                answers([waiting.popleft() for _ in range(len(waiting))])
+
+        def stop() -> None:
+            loop.remove_reader(wake.fileno())
+            wake.close()
+
+        loop.add_reader(wake.fileno(), on_wake)
+        self._on_closed = lambda: wake.close() if loop.is_closed() else loop.call_soon_threadsafe(stop)
         self.start_with_callback(deliver)
 
     def start_with_callback(self, deliver: AnswerCallback) -> None:
@@ -131,14 +150,31 @@ class Store:
         self._thread.start()
 
     def submit(self, request: DiskRequest) -> None:
-        """Queue a request. Never blocks."""
-        self._queue.put(request)
+        """Queue a request. Never blocks.
+
+        A commit mark does not wake a worker that has just appended something, because the next append may follow soon.
+        """
+        if isinstance(request, MarkCommit):
+            self._held_marks.append(request)
+            if not self._napping:
+                self._release_mark()
+        else:
+            self._release_mark()
+            self._queue.put(request)
+
+    def _release_mark(self) -> None:
+        with self._mark_lock:  # no request may overtake the mark
+            if self._held_marks:
+                self._queue.put(self._held_marks.pop())
 
     def close(self) -> None:
         """Complete the queued requests, write the marker and the commit mark, and release the directory. Blocks."""
         if self._thread is not None:
+            self._release_mark()
             self._queue.put(_Stop())
             self._thread.join()
+            self._thread = None
+            self._on_closed()
         if self._generation is not None:
             self._generation.close()
             self._generation = None
@@ -157,7 +193,8 @@ class Store:
             try:
                 self._backlog.append(self._queue.get(timeout=self._idle_timeout()))
             except queue.Empty:
-                pass
+                self._napping = False
+                self._release_mark()
             while not self._queue.empty():
                 self._backlog.append(self._queue.get())
             while self._backlog:
@@ -167,6 +204,8 @@ class Store:
             self._deliver_answers()
 
     def _idle_timeout(self) -> float | None:
+        if self._napping:
+            return NAP
         due = [self._probe_at] if self._failure else []
         if not self._failure:
             due += [at for at in (self._commit_mark_due, self._retry_at) if at is not None]
@@ -248,6 +287,7 @@ class Store:
             self._answers += [(request.receipt, error) for request in good]
             return
         self.frames_written += 1
+        self._napping = True
         if self._commit_mark <= commit:
             self._commit_mark_due = None
         self._answers += [(request.receipt, None) for request in good]

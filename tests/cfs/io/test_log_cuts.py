@@ -8,6 +8,7 @@ looks as if the crash had happened earlier, and only the other members can tell 
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -47,8 +48,11 @@ class StoppedStore:
         return self.ends[-1][0]
 
 
-def create_store(root: Path, groups: list[int], size: int, clean: bool) -> StoppedStore:
-    """Create a store with an epoch record and groups of records, and stop it cleanly or kill it."""
+def create_store(root: Path, groups: list[int], size: int, clean: bool, zeros: bool = False) -> StoppedStore:
+    """Create a store with an epoch record and groups of records, and stop it cleanly or kill it.
+
+    zeros: keep the zeros that follow the last frame of a killed store.
+    """
     disk = RealDisk(root)
     disk.open()
     opening = EpochRecord(EPOCH, NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1,))
@@ -65,6 +69,8 @@ def create_store(root: Path, groups: list[int], size: int, clean: bool) -> Stopp
         disk.close()
         shutil.rmtree(root)
         root.with_name("killed").rename(root)
+        if not zeros:
+            os.truncate(*ends[-1][:2])
     else:
         disk.submit(MarkCommit(len(log)))
         disk.close()
@@ -73,7 +79,7 @@ def create_store(root: Path, groups: list[int], size: int, clean: bool) -> Stopp
 
 def _end(root: Path, log: list[LogRecord]) -> tuple[Path, int, int]:
     segment = max(root.glob("gen-*/log/*.log"))
-    return segment, segment.stat().st_size, len(log)
+    return segment, logfile.read_log(segment.parent)[1], len(log)
 
 
 def open_image(root: Path) -> StoreImage:
@@ -131,6 +137,18 @@ def test_log_cut_at_every_byte(memory: Path, clean: bool) -> None:
         sound = whole >= (len(kept.log) if clean else 1)  # the marker is at the end, or at the epoch's record
         assert image.health is (StoreHealth.OK if sound else StoreHealth.ROLLED_BACK), size
     assert healths == {StoreHealth.OK, StoreHealth.DAMAGED, StoreHealth.ROLLED_BACK}
+
+
+def test_frame_torn_while_it_overwrites_zeros(memory: Path) -> None:
+    """The earlier frames remain, and the zeros are not damage."""
+    kept = create_store(memory / "store", [1, 2], 20, clean=False, zeros=True)
+    copies = Copies(kept)
+    raw, (_, begin, before), (_, end, _) = copies.raw[kept.last], *kept.ends[-2:]
+    assert len(raw) > end + SECTOR and not any(raw[end:])
+    for size in range(begin, end + 1):
+        torn = raw[:size].ljust(len(raw), b"\0")
+        image = copies.open_damaged(kept.last, torn)
+        assert (image.health, image.tail) == (StoreHealth.OK, tuple(kept.log if torn == raw else kept.log[:before]))
 
 
 def _garbage(raw: bytes) -> Iterator[bytes]:

@@ -203,8 +203,21 @@ def test_log_overhead_is_small(tmp_path: Path) -> None:
             log.append(record)
             end = record[-1].position
         (segment,) = (tmp_path / str(size)).iterdir()
-        assert segment.stat().st_size < factor * size * 100
         log.close()
+        assert segment.stat().st_size < factor * size * 100
+
+
+def test_small_appends_rarely_change_the_size_of_the_file(tmp_path: Path) -> None:
+    """They overwrite zeros, so that the fsync need not write the size."""
+    log, end, sizes = LogFile.create(tmp_path / "log", START), START, set()
+    (segment,) = (tmp_path / "log").iterdir()
+    for n in range(100):
+        record = records([put(f"file{n}", bytes(1000))], end)
+        log.append(record)
+        end = record[-1].position
+        sizes.add(segment.stat().st_size)
+    log.close()
+    assert len(sizes) == 2
 
 
 def test_truncation_beyond_a_segment_delays_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

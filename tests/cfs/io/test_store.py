@@ -438,12 +438,13 @@ def test_memory_durability_is_answered_without_waiting(real: RealDisk) -> None:
 def test_idle_store_does_not_write(real: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     """After the delayed commit mark, an idle store writes nothing."""
     monkeypatch.setattr("cfs.io.store.COMMIT_MARK_DELAY", 0.05)
+    monkeypatch.setattr("cfs.io.store.NAP", 0.05)
     made = store_with_records(real)
     real.submit(MarkCommit(made[-1].index))
     (segment,) = real.root.glob("gen-*/log/*.log")
-    before = segment.stat().st_size
+    before = read_log(segment.parent)[1]
     let_worker_run(0.3)
-    assert 0 < segment.stat().st_size - before < 60
+    assert 0 < read_log(segment.parent)[1] - before < 60
     stamps = {path: path.stat().st_mtime_ns for path in real.root.rglob("*")}
     real.submit(MarkCommit(made[-1].index))
     let_worker_run(0.3)
