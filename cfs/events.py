@@ -49,9 +49,13 @@ class StoreSettings:
 
 @dataclass(slots=True)
 class Claim:
-    """This node's claim, to be sent with the ring's token: its last log index on disk + 1, or None for no claim."""
+    """This node's claim, to be sent with the ring's token: its last log index on disk + 1, or None for no claim.
+
+    writers: the other members whose writes it covers for the first time. They need it before the token arrives.
+    """
 
     value: int | None
+    writers: tuple[NodeId, ...] = ()
 
 
 @dataclass(slots=True)

@@ -63,7 +63,9 @@ LEVEL_REFUSAL = (
 class Replica(ReplicaView):
     """This node's copy of the store.
 
-    state: the tree, read-only. A resync that replaces the tree also replaces this object.
+    state:  the tree, read-only. A resync that replaces the tree also replaces this object.
+    steady: True while the store is writable, and writes are all that is in progress (see `RingSession.is_steady`).
+            Proposals, claims and completed appends leave it so, and skip the checks for everything else.
     """
 
     early = True
@@ -75,6 +77,7 @@ class Replica(ReplicaView):
         self.me = me
         self.settings = settings
         self.malformed = 0
+        self.steady = False
         self._logger = log
         self._now = now
         self._due: float | None = None  # the next timeout, if `_due_known`
@@ -121,7 +124,13 @@ class Replica(ReplicaView):
     # --- inputs --------------------------------------------------------------------------------------------------
 
     def _on_input(self, now: float) -> None:
+        self._now, self._idle, self._due_known, self.steady = now, False, False, False
+
+    def _on_write_input(self, now: float) -> None:
+        """Record an input that only moves writes forward."""
         self._now, self._idle, self._due_known = now, False, False
+        if self.steady and self._store.durability.is_stalled(now):
+            self.steady = False
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
         """Handle a transitional or regular configuration, in sequence with the messages."""
@@ -139,7 +148,7 @@ class Replica(ReplicaView):
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
         """Handle one message. Messages after the transitional configuration are ignored."""
-        self._on_input(now)
+        self._on_write_input(now)
         session = self._session
         if session.closed:
             return
@@ -147,6 +156,7 @@ class Replica(ReplicaView):
             if sender in self._primary.members:
                 session.on_propose(sender, payload[len(session.propose_head) :])
             return
+        self.steady = False
         try:
             ring, message = wire.decode(payload)
         except WireError as error:
@@ -158,7 +168,7 @@ class Replica(ReplicaView):
 
     def on_progress(self, values: dict[NodeId, int], now: float) -> None:
         """Handle the members' claims on the current ring. A claim is the last log index on disk + 1."""
-        self._on_input(now)
+        self._on_write_input(now)
         primary = self._primary
         if self._session.closed or not primary.opened:
             return
@@ -267,8 +277,8 @@ class Replica(ReplicaView):
         for_others: propose the operation even if this node cannot write to its disk. The other nodes can apply it, but
             this node cannot see the outcome.
         """
-        self._on_input(now)
-        if not self.read_refusal():
+        self._on_write_input(now)
+        if self.steady or not self.read_refusal():
             known = self.state.outcome(operation.id)
             if known is not None and self._is_kept(known.index):
                 self._events.append(Outcome(operation, known, "", self._holders(known.index), repeated=True))
@@ -277,7 +287,7 @@ class Replica(ReplicaView):
                 late = expired_error(operation)
                 late.never = True  # this attempt was not proposed
                 raise late
-        refusal = self.write_refusal()
+        refusal = None if self.steady else self.write_refusal()
         if for_others and isinstance(refusal, DiskFailed):
             refusal = None
         if refusal is not None:
@@ -311,7 +321,7 @@ class Replica(ReplicaView):
         Receipt 0 reports that the disk has failed or is working again. Answers are handled in batches, because
         thousands may arrive at once after a pause.
         """
-        self._on_input(now)
+        self._on_write_input(now)
         for receipt, error in answers:
             self._on_persisted(receipt, error)
         self._update()
@@ -319,6 +329,8 @@ class Replica(ReplicaView):
     def _on_persisted(self, receipt: int, error: str | None) -> None:
         durability = self._store.durability
         was_replacing = durability.replacing
+        if error is not None or not receipt:
+            self.steady = False
         if error is not None and not durability.failure:
             self._logger.error(f"store: cannot write to the disk: {error}")
         elif receipt == 0 and error is None:
@@ -351,7 +363,7 @@ class Replica(ReplicaView):
 
     def hold_writes(self, held: bool) -> None:
         """Refuse new writes while `held` is True, because this node may soon be removed. Pending writes continue."""
-        self._held, self._due_known, self._idle = held, False, False
+        self._held, self._due_known, self._idle, self.steady = held, False, False, False
 
     def on_left(self, now: float) -> None:
         """Fail all pending requests, because this node is leaving the ring."""
@@ -430,22 +442,28 @@ class Replica(ReplicaView):
     def _update(self) -> None:
         """Do everything that the last input has made possible."""
         store, session = self._store, self._session
-        if not session.closed:
+        if self.steady:
+            session.update_writes(self._now)
+        elif not session.closed:
             session.update(self._now)
         if not store.behind:  # if it is behind, `_run_turn` continues applying
             store.apply()
         self._pending.on_visible(self.state.index)
         store.checkpoint_if_due(self._now)
+        if self.steady:
+            return
         summary = self._summary()
         if summary != self._last_summary:
             self._last_summary = summary
             self._events.append(StatusChanged())
+        self.steady = summary[:2] == ("synced", "") and not store.replacing and session.is_steady()
 
     def _on_applied(self, operation: Operation, applied: ApplyResult, index: int) -> None:
         """Report an operation that has become visible on this node."""
         if applied.changes:
             self._events.append(TreeChanged(index, applied.changes, applied.replaced))
         elif operation.kind is Kind.RAISE:
+            self.steady = False
             self._events.append(StatusChanged())
         self._pending.on_applied(operation, applied, index)
 

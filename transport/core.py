@@ -48,6 +48,11 @@ def earliest(*times: float | None) -> float | None:
     return found
 
 
+def sooner(first: float | None, second: float | None) -> float | None:
+    """Return the earlier of two deadlines, like `earliest`, but faster."""
+    return second if first is None or (second is not None and second < first) else first
+
+
 class Timers:
     """Tracks the named deadlines of one core. A core has only a few deadlines, so a dict is faster than a heap."""
 

@@ -76,6 +76,8 @@ class DurabilityTracker:
 
     def flush(self, log: ReplicatedLog, now: float) -> None:
         """Request all truncations and appends that have not been requested yet."""
+        if self.requested >= log.end.index and self._next_truncation is None:
+            return
         if self.failure or self.replacing or self.is_stalled(now):
             return
         if self._next_truncation is not None:
@@ -176,8 +178,10 @@ class DurabilityTracker:
                 self._retry_truncation(request)
             return None
         if isinstance(request, AppendLog):
-            cuts = [*self._pending_truncations.values(), *([self._next_truncation[0]] if self._next_truncation else [])]
-            self.on_disk = max(self.on_disk, min([one.end, *cuts]))
+            end = min(one.end, self._next_truncation[0]) if self._next_truncation else one.end
+            if self._pending_truncations:
+                end = min(end, *self._pending_truncations.values())
+            self.on_disk = max(self.on_disk, end)
         return request
 
     def _retry_truncation(self, request: TruncateTail) -> None:

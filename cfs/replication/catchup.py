@@ -145,6 +145,11 @@ class CatchUp:
         """True if there is incremental work to do."""
         return self._work is not None or self.complete or (self._sender is not None and self._sender.paused)
 
+    @property
+    def sending(self) -> bool:
+        """True while this node sends a transfer."""
+        return self._sender is not None
+
     def run_turn(self, now: float) -> None:
         """Run one turn of the incremental work (cfs/turns.py)."""
         self._now = now

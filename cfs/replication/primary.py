@@ -36,12 +36,18 @@ def has_half(nodes: Collection[NodeId], data_set: DataSet) -> bool:
 
 def majority_index(claims: dict[NodeId, int], data_set: DataSet, members: tuple[NodeId, ...]) -> int:
     """Return the highest index that a required set of voters claims to have on disk (see `is_required_set`)."""
-    voters = [node for node, votes in data_set.votes.items() if votes]
-    if len(voters) == 2 and all(node in members for node in voters):
-        return min(claims.get(node, 0) for node in voters)
-    whole, held = total_votes(data_set), 0
-    for claim, node in sorted(((claim, node) for node, claim in claims.items()), reverse=True):
-        held += data_set.votes.get(node, 0)
+    whole = held = 0
+    voters: list[tuple[int, int, NodeId]] = []
+    for node, votes in data_set.votes.items():
+        if votes:
+            whole += votes
+            voters.append((claims.get(node, 0), votes, node))
+    voters.sort()
+    if len(voters) == 2 and voters[0][2] in members and voters[1][2] in members:
+        return voters[0][0]
+    while voters:
+        claim, votes, _ = voters.pop()
+        held += votes
         if 2 * held > whole:  # like `is_required_set`, but faster: runs after every message
             return claim
     return 0

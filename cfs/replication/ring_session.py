@@ -35,6 +35,8 @@ from transport.errors import WireError
 from transport.ids import NodeId
 from transport.service import Multicast
 
+_MAX_UNCLAIMED = 1024  # the writers of earlier records get the claim with the token
+
 
 @dataclass(slots=True)
 class ReplicaContext:
@@ -88,6 +90,7 @@ class RingSession:
         self._logger = context.logger
         self._reported = False
         self._claimed: int | None = None
+        self._unclaimed: deque[tuple[int, NodeId]] = deque(maxlen=_MAX_UNCLAIMED)  # where other members' writes end
         self._comparison = TreeComparison(self.me, primary, self._store, self._send, now)
         self._start_attempt()
 
@@ -189,6 +192,8 @@ class RingSession:
             self._on_malformed(sender, error)
             return
         self._append_record(RecordKind.OPERATION, body, operation)
+        if sender != self.me and self.catchup.whole:
+            self._unclaimed.append((self._store.log.end.index, sender))
 
     def _on_propose_set(self, message: wire.ProposeSet) -> None:
         """Log a change to the voter set if it directly follows the latest logged change.
@@ -315,6 +320,28 @@ class RingSession:
         self._change_data_set()
         self._comparison.update(self.catchup.whole, now)
 
+    def is_steady(self) -> bool:
+        """Return True if `update_writes` can replace `update` as long as only proposals, claims and appends arrive.
+
+        Call this after `update`, and only while the store is writable.
+        """
+        primary, store = self.primary, self._store
+        active, pending = store.log.data_sets(store.committed)
+        return (
+            self._readiness.announced
+            and not primary.needs
+            and not self.catchup.sending
+            and pending is None
+            and primary.latest_data_set.version == active.version
+            and all(primary.claims.get(node, 0) >= primary.first_index for node in primary.members)
+        )
+
+    def update_writes(self, now: float) -> None:
+        """Take the actions of `update` that depend on the progress of writes."""
+        self._claim(now)
+        self._commit()
+        self._comparison.update(True, now)
+
     def _send_report(self) -> None:
         device = self.device
         report = self._store.make_report(
@@ -326,7 +353,12 @@ class RingSession:
         value = self._readiness.claim(now)
         if value != self._claimed:
             self._claimed = value
-            self._events.append(Claim(value))
+            writers: list[NodeId] = []
+            while self._unclaimed and value is not None and self._unclaimed[0][0] < value:
+                writer = self._unclaimed.popleft()[1]
+                if writer not in writers:
+                    writers.append(writer)
+            self._events.append(Claim(value, tuple(writers)))
 
     def _commit(self) -> None:
         """Advance the commit index to the highest index that enough members claim to have on disk.
@@ -341,11 +373,13 @@ class RingSession:
         if not self.catchup.whole or not self.primary.opened or choice is None:
             return
         while True:
-            index = max(choice.committed, self.primary.commit_index(store.log.data_sets(store.committed)))
-            index = min(index, store.log.end.index)
+            sets = store.log.data_sets(store.committed)
+            index = min(max(choice.committed, self.primary.commit_index(sets)), store.log.end.index)
             if index <= store.committed:
                 return
             store.commit(index)
+            if sets[1] is None:
+                return
 
     @property
     def _may_propose(self) -> bool:
@@ -357,7 +391,7 @@ class RingSession:
         if pending.operation.level > self._store.state.limits.level and not self._raise_proposed:
             return
         pending.sent_in = self.primary.ring
-        self._send(wire.Propose(pending.encoded))
+        self._events.append(Multicast(self.propose_head + pending.encoded))
 
     def _send_pending(self) -> None:
         """Send the proposals that have not yet been sent in this configuration, and the next barrier."""

@@ -83,6 +83,7 @@ _LEVEL_TWO_KINDS = frozenset({Kind.TRANSACTION, Kind.LEASE})
 _CONDITIONAL_KINDS = frozenset({Kind.PUT, Kind.WRITE, Kind.RENAME, Kind.DELETE, Kind.SET_TIME, Kind.PUT_STAGED})
 _KINDS = {int(kind): kind for kind in Kind}  # plain dicts, because enum lookups and bit operations take microseconds
 _ALLOWED = {int(kind): int(_FLAGS.get(kind, 0)) for kind in Kind}
+_APPEND = int(Flag.APPEND)
 _FLAG_SETS = {bits: Flag(bits) for bits in range(128)}
 _HEAD = struct.Struct("!BBBB16sHQQ")
 _U64 = struct.Struct("!Q")
@@ -128,7 +129,7 @@ class Operation:
     @property
     def level(self) -> int:
         """The minimum store level (cfs/limits.py) at which this operation may be logged."""
-        return 2 if self.kind in _LEVEL_TWO_KINDS or self.flags & Flag.APPEND else 1
+        return 2 if self.kind in _LEVEL_TWO_KINDS or int(self.flags) & _APPEND else 1
 
     def encode(self) -> bytes:
         """Encode the operation.

@@ -24,6 +24,13 @@ from transport.ids import NodeId
 Done = Callable[[Outcome], None]
 
 
+def concerns_housekeeping(event: TreeChanged | TreeReplaced | Outcome) -> bool:
+    """Return True if the event may change a lease or a lock."""
+    if isinstance(event, TreeChanged):
+        return any(change.path.startswith("priv") for change in event.changes)
+    return isinstance(event, TreeReplaced)
+
+
 class OwnOperations:
     """Submits this node's own operations and passes their outcomes to callbacks."""
 

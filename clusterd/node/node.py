@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, TypeGuard
 
 from cfs.events import Claim, Outcome, StatusChanged, TreeChanged, TreeReplaced
 from cfs.limits import FILES_LEVEL
@@ -25,7 +25,7 @@ from clusterd.node import stop_request
 from clusterd.node.channels import CONFIG, DEVICE, GROUPS, QUORUM, STATUS, STOP, STORE, SYNC, Outbox
 from clusterd.node.device import NodeDevice
 from clusterd.node.events import GroupRoom, NodeEvent
-from clusterd.node.housekeeping import Housekeeping
+from clusterd.node.housekeeping import Housekeeping, concerns_housekeeping
 from clusterd.node.leave import RingLeave
 from clusterd.node.restored_snapshot import SnapshotDetector, SnapshotRestored
 from clusterd.reconfig.active_config import ConfigApplied
@@ -38,7 +38,7 @@ from clusterd.reconfig.service import ReconfigService
 from clusterd.reconfig.trial_record import TrialRecord
 from quorum.reasons import refusal_reason
 from quorum.votequorum import Verdict
-from transport.core import earliest
+from transport.core import earliest, sooner
 from transport.endpoint import ReportedEvent, Transmit
 from transport.errors import NoQuorum, QueueFull, WireError
 from transport.events import Beat, ConfigurationChange, Delivery, PathChange, PeerMessage, Progress, RestoreSuspected
@@ -52,6 +52,7 @@ from transport.witness import RecoveryClaim
 
 _HANDOVER = bytes((HANDOVER,))
 _GROUPS = bytes((GROUPS,))
+_STORE = bytes((STORE,))
 DISK_PATIENCE = 2.0
 """Seconds after which a starting node that is still waiting for its disk logs a warning."""
 
@@ -64,6 +65,10 @@ delivered at once, and this many block every member's event loop for about 20 ms
 
 STATUS_BACKLOG = 1 << 16
 """Bytes that may wait for the token before status values are held back. This limits how long they delay writes."""
+
+
+def _is_for_store(event: ReportedEvent | Beat) -> TypeGuard[Delivery | Progress]:
+    return isinstance(event, Progress) or (isinstance(event, Delivery) and event.payload.startswith(_STORE))
 
 
 class Node:
@@ -122,9 +127,9 @@ class Node:
         self._awaited_delivered = False  # it has been delivered since the last `poll_transmit`
         self._log = context.log
         self._leave: RingLeave | None = None
-        self._due: float | None = None  # next timeout of all parts except the endpoint, if `_due_known`
+        self._due: float | None = None  # next timeout of all parts except the endpoint and the store, if `_due_known`
         self._due_known = False  # `_due` is still valid
-        self._lapsed = False  # the verdict has changed since the last `_pump`
+        self._pump_due = False  # the verdict or the store has affected other parts since the last `_pump`
         self._room_wanted = False  # a GroupRoom event is due once there is room
         self._disk_late_at: float | None = None  # when to warn that the disk has not answered
 
@@ -147,13 +152,15 @@ class Node:
             self.endpoint.receive(datagrams, now)
         self._continue(now)
 
-    def _continue(self, now: float) -> None:
+    def _continue(self, now: float, stored: bool = False) -> None:
         """Continue after an input that only the endpoint has handled. Skip `_pump` if no other part is affected.
 
-        The two most frequent events affect no other part: a message of a process group, and a Beat while this node is
-        quorate, which only extends the lease.
+        The most frequent events affect no other part: a message of a process group; a Beat while this node is quorate,
+        which only extends the lease; and the messages and claims of a steady store.
+
+        stored: True if the store has handled the input instead, and was steady before.
         """
-        endpoint = self.endpoint
+        endpoint, replica = self.endpoint, self.replica
         events = endpoint.events
         while events:
             event = events[0]
@@ -163,10 +170,17 @@ class Node:
             elif isinstance(event, Beat) and self.votequorum.reported_quorate:
                 events.popleft()
                 self._beat(event, now)
+            elif replica.steady and self.sync.done and _is_for_store(event):
+                endpoint.next_event()
+                self._on_transport(event, now)
+                stored = True
             else:
                 break
+        if stored and not events:
+            self._drain(STORE, now)
+            self._pump_due |= not replica.steady or self._reconfig.follows_store
         waiting = self._outbox.waiting or self._room_wanted or self.node_status.has_output
-        if events or waiting or self._lapsed or self._leave is not None:
+        if events or waiting or self._pump_due or self._leave is not None:
             self._pump(now)
 
     def on_refused(self, link: LinkId, address: Address, reason: str, sure: bool, now: float) -> None:
@@ -203,8 +217,9 @@ class Node:
     def on_disk_answers(self, answers: Sequence[tuple[int, str | None]], now: float) -> None:
         """Handle the completion or failure of the store's disk requests (see Replica.on_persisted)."""
         self._check_lease(now)
+        self._pump_due |= not self.replica.steady
         self.replica.on_persisted(answers, now)
-        self._pump(now)
+        self._continue(now, stored=True)
 
     def on_device_input(self, handle: Callable[..., None], *arguments: Any) -> None:
         """Call a method of `device.client`, and handle the effects. The last argument is the time."""
@@ -216,8 +231,9 @@ class Node:
     def propose(self, operation: Operation, now: float) -> None:
         """Propose a change to the tree. An Outcome event follows. Raises Refused if the change cannot be proposed."""
         self._check_lease(now)
+        self._pump_due |= not self.replica.steady
         self.replica.propose(operation, now)
-        self._pump(now)
+        self._continue(now, stored=True)
 
     def request_lease(self, number: int, name: str, text: str, wait: bool, now: float) -> None:
         """Request a lease for a local process (see LeaseRequests.add_request). Raises BadArgument or NoQuorum."""
@@ -403,18 +419,18 @@ class Node:
         if not self._due_known:
             self._due_known = True
             self._due = earliest(
-                *(service.next_timeout() for service in self.services.values()),
+                *(service.next_timeout() for service in self.services.values() if service is not self.replica),
                 self.snapshot_detector.next_timeout(),
                 self._housekeeping.next_timeout(),
                 self._leave.next_timeout() if self._leave is not None else None,
                 self._disk_late_at,
             )
-        due, sooner = self._due, self.endpoint.next_timeout()
-        return sooner if due is None or (sooner is not None and sooner < due) else due
+        return sooner(sooner(self._due, self.replica.next_timeout()), self.endpoint.next_timeout())
 
     def handle_timeout(self, now: float) -> None:
         self._check_lease(now)
-        if self._due_known and (self._due is None or now < self._due):
+        due = sooner(self._due, self.replica.next_timeout())
+        if self._due_known and (due is None or now < due):
             self._endpoint_due(now)
             self._continue(now)
             return
@@ -454,11 +470,11 @@ class Node:
         if due is not None and now >= due:
             self.votequorum.handle_timeout(now)
             self._drain(QUORUM, now)
-            self._lapsed, self._due_known = True, False
+            self._pump_due, self._due_known = True, False
 
     def _pump(self, now: float) -> None:
         """Move messages and events between the parts until there is nothing left to move."""
-        self._lapsed = self._due_known = False
+        self._due_known = False
         endpoint, sync = self.endpoint, self.sync
         moved = True
         while moved:
@@ -480,6 +496,7 @@ class Node:
             if self._housekeeping.is_due(now):
                 self._housekeeping.run_due(now)
                 moved = True
+        self._pump_due = False
         if self._room_wanted and self.group_room():
             self._events.append(GroupRoom())
         self.left = endpoint.srp.left
@@ -521,7 +538,7 @@ class Node:
         self._events.append(event)
 
     def _on_claim(self, claim: Claim, now: float) -> None:
-        self.endpoint.srp.set_progress(claim.value)
+        self.endpoint.srp.set_progress(claim.value, claim.writers)
         self.endpoint.request_poll()
 
     def _on_store_status(self, event: StatusChanged, now: float) -> None:
@@ -538,12 +555,15 @@ class Node:
         self._reconfig.on_store_status()
         self._reconfig.tree_copy.due = True
         self._housekeeping.on_store_event(event, now)
+        self._pump_due = True
         self.device.on_store_status(now)
         self._events.append(event)
 
     def _on_store_change(self, event: TreeChanged | TreeReplaced | Outcome, now: float) -> None:
         """Pass on the event, unless it concerns one of the node's own operations."""
-        if not (self._reconfig.tree_copy.on_store_event(event) or self._housekeeping.on_store_event(event, now)):
+        own = self._reconfig.tree_copy.on_store_event(event) or self._housekeeping.on_store_event(event, now)
+        self._pump_due |= own or concerns_housekeeping(event)
+        if not own:
             self._events.append(event)
 
     def _publish_store_trouble(self, state: str, now: float) -> None:

@@ -236,6 +236,11 @@ class ReconfigService(Service):
             self.report_keys()
         return moved
 
+    @property
+    def follows_store(self) -> bool:
+        """True if `advance` has to be called after the store's last input."""
+        return self.tree_copy.due or bool(self.draining.removal)
+
     def next_event(self) -> Multicast | ReconfigEvent | None:
         return self.events.popleft() if self.events else None
 

@@ -94,10 +94,10 @@ def tap_restored(node: Node, process: Process, waits: frozenset[bytes], history:
 def check_claims(node: Node, process: Process, clock: Clock, on_disk: Callable[[], int]) -> None:
     """From now on, check every claim to have the log on disk. The token carries it as log index + 1."""
 
-    def tapped_progress(value: int | None) -> None:
+    def tapped_progress(value: int | None, waiting: tuple[int, ...] = ()) -> None:
         if value is not None:
             process.claims += 1
             check_claim(clock.now, process.node, value - 1, on_disk())
-        set_progress(value)
+        set_progress(value, waiting)
 
     set_progress = replace_method(node.endpoint.srp, "set_progress", tapped_progress)

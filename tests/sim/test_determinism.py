@@ -8,12 +8,15 @@ import sys
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+from cfs.replication.ring_session import RingSession
 from tests.sim.cases import FIRST
 from tests.sim.clock import Clock
 from tests.sim.plan import Plan, draw
+from tests.sim.run import run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
 # Writes every datagram and every line of a run, not only the fingerprint.
@@ -39,6 +42,16 @@ CASES: dict[str, tuple[int, Callable[[Plan], bool]]] = {
     "alone": (1, lambda plan: True),
     "five nodes, a device, an administrator and strangers": (5, lambda plan: all(all_at_once(plan))),
 }
+
+
+@pytest.mark.parametrize("seed", [101, 108])
+def test_the_shortcuts_of_a_steady_store_change_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A run sends the same datagrams if every input of the store causes all checks and polls all services."""
+    with mock.patch.object(RingSession, "update_writes", autospec=True, side_effect=RingSession.update_writes) as short:
+        usual = run_seed(seed, 3)
+    monkeypatch.setattr(RingSession, "is_steady", lambda _: False)
+    assert short.call_count > 100 and usual.failure is None
+    assert run_seed(seed, 3).fingerprint == usual.fingerprint
 
 
 def all_at_once(plan: Plan) -> tuple[bool, ...]:

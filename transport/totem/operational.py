@@ -27,8 +27,10 @@ LINGER = 0.002  # seconds of further circulation after members answered each oth
 QUIET = 0.002  # seconds without new messages after which a rest ends while other members lack information
 QUIET_MAX = 0.010  # upper limit of that time, which is extended for members that send at longer intervals
 SHARE_DELAY = 0.020  # longest rest while other members lack information, even with new messages
-NEWS_DELAY = 0.0005  # longest rest if others may be waiting; not 0, because reports often arrive together
+SAFE_DELAY = 0.0005  # longest rest if others wait for a safe message; not 0, because reports often arrive together
+CLAIM_DELAY = 0.003  # the same after a new claim, which those who need it most have received directly
 REPORT_DELAY = 0.004  # seconds after a multicast before a member reports its aru, if no token arrives
+MAX_WAITING = 3  # members to which a claim is sent directly; if more are waiting, the token costs less
 REST_WINDOWS = 2  # windows of stable messages after which a rest ends, because only the token lets others release them
 WANT_INTERVAL = 0.005  # seconds before a want is repeated; doubles each time
 BEAT_SPACING = 0.010
@@ -142,16 +144,21 @@ class Operational:
         if news or self._is_unsettled(token):
             self._shorten_rest(now, news)
 
-    def set_claim(self, value: int | None, now: float) -> None:
-        """Set this member's own claim."""
+    def set_claim(self, value: int | None, waiting: tuple[NodeId, ...], now: float) -> None:
+        """Set this member's own claim, and report it at once if only a few members are waiting for it."""
         ring = self.ring
         ring.my_claim = value
         ring.update_own_entries()
         self._emit_progress()
+        direct = 0 < len(waiting) <= MAX_WAITING
+        if direct:
+            self._report_to(waiting)
         if ring.held is not None:
             self._shorten_rest(now, self._has_news())
+        elif direct and ring.last_sender() in waiting:
+            self._report_at, self._unreported_bytes, self._reported = None, 0, (ring.window.aru, value)
         elif ring.others:
-            self._report_at = max(now, self._expected_return())
+            self._report_at = max(now + (REPORT_DELAY if direct else 0.0), self._expected_return())
 
     # The token
 
@@ -322,7 +329,8 @@ class Operational:
         """
         self._quiet = self._quiet_time()
         if news and now - self._others_at < SHARE_DELAY:
-            self._rest_latest = min(self._rest_latest, now + NEWS_DELAY)
+            urgent = self.ring.safe_seq > min(self._last_forwarded[1], default=0)
+            self._rest_latest = min(self._rest_latest, now + (SAFE_DELAY if urgent else CLAIM_DELAY))
         self._rest_until = min(self._rest_until, now + self._quiet, self._rest_latest)
 
     def _note_sent(self, now: float) -> None:
@@ -374,9 +382,13 @@ class Operational:
         if values == self._reported or holder in (0, ring.me):
             return
         self._reported = values
-        frame = ProgressReport(ring.ring_id, *values).encode()
-        self._ctx.out.append(Send((holder,), frame, "progress", session=True))
-        self._ctx.stats.progress_sent += 1
+        self._report_to((holder,))
+
+    def _report_to(self, members: tuple[NodeId, ...]) -> None:
+        ring = self.ring
+        frame = ProgressReport(ring.ring_id, ring.window.aru, ring.my_claim).encode()
+        self._ctx.out.append(Send(members, frame, "progress", session=True))
+        self._ctx.stats.progress_sent += len(members)
 
     # Output
 

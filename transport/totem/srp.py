@@ -60,7 +60,7 @@ class Srp:
         self._membership = Membership(self._ctx, ring_seq_reserved, now)
         self._running = False  # between start() and leave()
         self._leaving = False
-        self._claim: tuple[RingId, int | None] | None = None  # set but not yet passed to the ring
+        self._claim: tuple[RingId, int | None, tuple[NodeId, ...]] | None = None  # set but not yet passed to the ring
         self._now = now
         self._due: float | None = None  # the last deadline returned
         self._due_known = False  # the deadline cannot have changed since
@@ -169,12 +169,16 @@ class Srp:
         self._on_input()
         return self._ctx.backlog.waiting
 
-    def set_progress(self, value: int | None) -> None:
+    def set_progress(self, value: int | None, waiting: tuple[NodeId, ...] = ()) -> None:
         """Set this node's claim on the current ring.
 
         The value must never decrease. None means no claim, which is the state at the start of each ring.
+
+        waiting: the members that wait for this claim. They are notified directly, and all others by the token.
         """
-        self._claim = (self.ring_id, value)
+        if self._claim is not None and self._claim[0] == self.ring_id:
+            waiting = tuple(sorted({*waiting, *self._claim[2]}))
+        self._claim = (self.ring_id, value, waiting)
         self._on_input()
 
     @property
@@ -416,10 +420,10 @@ class Srp:
         phase = self._membership.phase
         if isinstance(phase, Operational):
             if self._claim is not None:
-                ring_id, value = self._claim
+                ring_id, value, waiting = self._claim
                 self._claim = None
                 if ring_id == phase.ring.ring_id:
-                    phase.set_claim(value, now)
+                    phase.set_claim(value, waiting, now)
             phase.advance(now)
         elif isinstance(phase, Recovery) and phase.ring.arrived is not None and phase.visit_token(now):
             self._membership.install_ring(phase, now).continue_visit(False, now)

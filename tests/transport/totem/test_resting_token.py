@@ -11,7 +11,7 @@ from tests.transport.totem.net import HOP, Net, arrivals, rest_token_at, ring_of
 from tests.transport.totem.node import Node
 from transport.config import TotemConfig
 from transport.events import ConfigurationChange, Progress
-from transport.totem.operational import SHARE_DELAY
+from transport.totem.operational import CLAIM_DELAY, SHARE_DELAY
 
 
 def test_a_single_sender_does_not_wait() -> None:
@@ -129,7 +129,38 @@ def test_claims_reach_everybody_soon_while_the_holder_keeps_sending() -> None:
     for _ in range(20):
         net.send(2)
         net.run(0.002)
-    assert max(told[node] for node in net.ids) - start < 0.003  # otherwise the token rests for up to 20 ms
+    assert max(told[node] for node in net.ids) - start < CLAIM_DELAY + 0.0025  # otherwise up to 20 ms
+
+
+@pytest.mark.parametrize("claimant", [2, 3], ids=["holder", "other member"])
+def test_a_claim_reaches_a_waiting_member_in_one_hop(claimant: int) -> None:
+    """A member that waits for a claim needs no token for it, wherever the token rests."""
+    net = ring_of(3)
+    rest_token_at(net, 2)
+    told: dict[int, float] = {}
+
+    def watch(node: Node, event: object) -> None:
+        if isinstance(event, Progress):
+            told.setdefault(node.id, net.now)
+
+    net.watch = watch
+    start = net.now
+    net.nodes[claimant].srp.set_progress(5, (1,))
+    net.pump(net.nodes[claimant])
+    net.run(0.1)
+    assert told[1] == pytest.approx(start + HOP) and set(told) == {1, 2, 3}
+
+
+def test_a_claim_for_many_members_travels_with_the_token() -> None:
+    """Only the holder gets a report."""
+    net = ring_of(6)
+    rest_token_at(net, 2)
+    srp = net.nodes[6].srp
+    before = srp.stats.progress_sent
+    srp.set_progress(5, (1, 3, 4, 5))
+    net.pump(net.nodes[6])
+    net.run(0.1)
+    assert srp.stats.progress_sent - before <= 1
 
 
 def test_the_token_rests_at_a_single_repeated_writer() -> None:
