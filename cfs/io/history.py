@@ -25,6 +25,7 @@ from typing import TypeVar
 from cfs.events import TreeChanged, TreeReplaced
 from cfs.io.history_database import HistoryBatch, HistoryDatabase, PastChange
 from cfs.tree.entries import Entry
+from cfs.tree.operations import TreeChange
 from transport.core import Log
 from transport.errors import Refused
 
@@ -90,27 +91,28 @@ class History:
 
     def on_tree_changed(self, event: TreeChanged) -> None:
         """Collect the changes of one operation."""
-        self._revision = event.changes[-1].revision
-        if event.replaced and not any(change.op == "rm" for change in event.changes):
+        changes = event.changes
+        self._revision = changes[-1].revision
+        moves = _moves_of(event)
+        if event.replaced and not (moves and any(change.op == "rm" for change in moves)):
             if self._bytes > MAX_OVERWRITTEN or self._versions > MAX_VERSIONS:
                 return  # the next change is recorded after a gap
-            self._versions += len(event.replaced)
-            self._bytes += sum(entry.size for _, entry in event.replaced)
-        batch = self._batch_of(event)
+            for _, entry in event.replaced:
+                self._versions += 1
+                self._bytes += entry.size
         last = self._batches[-1] if self._batches else None
-        if last is not None and last.last + 1 == batch.first:
-            last.last = batch.last
-            last.replaced += batch.replaced
-            last.moves += batch.moves
+        if last is not None and last.last + 1 == changes[0].revision:
+            last.last = self._revision
+            last.replaced += event.replaced
+            last.moves += moves
         else:
-            self._batches.append(batch)
+            self._batches.append(self._batch_of(event))
         if self._timer is None:
             self._timer = self._loop.call_later(INTERVAL, self._on_timer)
 
     def _batch_of(self, event: TreeChanged) -> HistoryBatch:
         changes = event.changes
-        moves = [change for change in changes if change.op in ("mv", "rm")]
-        return HistoryBatch(changes[0].revision, changes[-1].revision, list(event.replaced), moves)
+        return HistoryBatch(changes[0].revision, changes[-1].revision, list(event.replaced), _moves_of(event))
 
     def on_tree_replaced(self, event: TreeReplaced, revision: int, entries: Sequence[Entry]) -> None:
         """Record the difference between the previous tree and the one that has replaced it."""
@@ -208,6 +210,10 @@ class History:
             with contextlib.suppress(sqlite3.Error):
                 self._database.close()
             self._database = None
+
+
+def _moves_of(event: TreeChanged) -> list[TreeChange]:
+    return [change for change in event.changes if change.op in ("mv", "rm")]
 
 
 def remove_history(path: Path) -> None:

@@ -54,8 +54,8 @@ class Operation(Generic[_R]):
 class HandledOperation(Operation[Any]):
     """An operation with its handler.
 
-    run: called on the event loop as run(node, request, client, request id). Returns the answer or a coroutine that
-         returns it. For a stream, returns its Subscription.
+    run: called on the event loop as run(node, request, client, request id). Returns the answer, a LaterAnswer, or a
+         coroutine that returns the answer. For a stream, returns its Subscription.
     """
 
     run: Callable[..., Any]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
@@ -31,10 +32,13 @@ MAX_CUTS = 32 * 31 * MAX_LINKS  # a lab has at most 32 nodes
 MAX_ENTRIES = 1000
 MAX_FOLLOWED = 200
 MAX_TIMESTAMP = 1e11  # seconds; the year 5138
+_UNUSUAL = re.compile(r"(^|/)(\.|/|$)|\0").search
 
 
 def normalize(path: str) -> str:
     """Remove leading, trailing and repeated slashes from a path. Raises ValueError for `.`, `..` and NUL."""
+    if not _UNUSUAL(path):
+        return path
     parts = [part for part in path.split("/") if part]
     if any(part in (".", "..") or "\0" in part for part in parts):
         raise ValueError("`.`, `..` and NUL are not allowed in a path")

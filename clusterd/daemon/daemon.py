@@ -29,7 +29,6 @@ from cfs.limits import LEVEL
 from cfs.log.disk_requests import (
     AppendLog,
     Checkpoint,
-    DiskRequest,
     MarkCommit,
     ReplaceStore,
     StoreHealth,
@@ -214,6 +213,14 @@ class Daemon:
         self._arbiter = ArbiterConnection(loop, node, self._driver, self._log)
         self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
         self.backend = NodeHandlers(loop, node, self._driver, self._views, self)
+        self._frequent: dict[type, Callable[[Any], None]] = {
+            GroupMessage: self.backend.processes.on_message,
+            AppendLog: self._store.submit,
+            MarkCommit: self._store.submit,
+            Outcome: self.backend.on_outcome,
+            TreeChanged: self._on_tree_changed,
+        }
+        """Handlers of the events of each message and write. These events do not concern `programs`."""
         self.programs = CompatServices(node, self.backend, self._log)
         self.backend.list_programs = self.programs.describe
         self._event_log = EventLog(
@@ -371,26 +378,18 @@ class Daemon:
     # -- events of the node ----------------------------------------------------------------------------------
 
     def _on_event(self, event: NodeEvent) -> None:
-        if isinstance(event, GroupMessage):  # the most frequent event: up to hundreds of thousands per second
-            self.backend.processes.on_message(event)
+        if (handle := self._frequent.get(type(event))) is not None:
+            handle(event)
         else:
             self._handle_event(event)
             self.programs.on_event(event)
 
     def _handle_event(self, event: NodeEvent) -> None:
         match event:
-            case AppendLog() | MarkCommit() | TruncateTail() | ReplaceStore() | Checkpoint():
-                self._on_request(event)
-            case Outcome():
-                self.backend.on_outcome(event)
-            case TreeChanged() | TreeReplaced():
-                self._record(event)
-                self.backend.local.specials.on_tree_change(event)
-                self._arbiter.on_tree_change()
-                self.backend.on_tree_change(replaced=isinstance(event, TreeReplaced))
-                self._event_log.on_tree(event)
-                if isinstance(event, TreeReplaced):
-                    freeze_new_tree()
+            case TruncateTail() | ReplaceStore() | Checkpoint():
+                self._store.submit(event)
+            case TreeReplaced():
+                self._on_tree_replaced(event)
             case ReadReady() | ReadFailed():
                 self.backend.on_barrier(event)
             case Verdict():
@@ -459,12 +458,20 @@ class Daemon:
         if not self._driver.closed:
             self.backend.local.log_as_daemon(text, kind, warn)
 
-    def _record(self, event: TreeChanged | TreeReplaced) -> None:
-        if isinstance(event, TreeChanged):
-            self.history.on_tree_changed(event)
-        else:
-            state = self.node.replica.state
-            self.history.on_tree_replaced(event, state.revision, state.all_entries())
+    def _on_tree_changed(self, event: TreeChanged) -> None:
+        self.history.on_tree_changed(event)
+        self.backend.local.specials.on_tree_change(event)
+        self._arbiter.on_tree_change()
+        self.backend.on_tree_change()
+
+    def _on_tree_replaced(self, event: TreeReplaced) -> None:
+        state = self.node.replica.state
+        self.history.on_tree_replaced(event, state.revision, state.all_entries())
+        self.backend.local.specials.on_tree_change(event)
+        self._arbiter.on_tree_change()
+        self.backend.on_tree_change(replaced=True)
+        self._event_log.on_tree(event)
+        freeze_new_tree()
 
     def _on_removed(self, event: SelfRemoved | RemovalNotice) -> None:
         """Handle the removal of this node from the cluster.
@@ -492,9 +499,6 @@ class Daemon:
         self.backend.local.log_as_daemon(f"clusterd stops on {name(event.node)}{why}", warn=True)
         self._log.warning(f"stopping{why}")
         self._stop.set()
-
-    def _on_request(self, request: DiskRequest) -> None:
-        self._store.submit(request)
 
     def _on_disk(self, answers: list[tuple[int, str | None]]) -> None:
         if not self._driver.closed:

@@ -7,11 +7,12 @@ log records.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
 from typing import Any
 
 from cfs.events import Outcome
-from cfs.limits import FILES_LEVEL, OUTCOMES
+from cfs.limits import FILES_LEVEL, INLINE_BYTES, OUTCOMES
 from cfs.tree.chunked_bytes import Content
 from cfs.tree.entries import Entry as TreeEntry
 from cfs.tree.operations import Code, Flag, Kind, Operation, TreeChange
@@ -31,6 +32,7 @@ from clusterd.control.responses.files import (
 )
 from clusterd.control.responses.files import Discarded as DiscardedShape
 from clusterd.control.responses.files import Outcome as OutcomeShape
+from clusterd.control.server.later_answer import LaterAnswer
 from clusterd.control.tree_steps import Step, mark_of, step
 from clusterd.handlers.config_file import ConfigFileWrites
 from clusterd.handlers.context import HandlerContext
@@ -38,6 +40,7 @@ from clusterd.handlers.store_waits import Barriers, Reopening
 from clusterd.handlers.tree_operations import transaction, whole_move
 from clusterd.handlers.uploads import Share, Uploads
 from clusterd.handlers.writes import Proposals, parse_operation_id, revision_of
+from clusterd.reconfig.tree_requests import may_change_config
 from transport.errors import BadArgument, NoQuorum, TooLarge
 
 
@@ -57,13 +60,20 @@ class LocalFiles:
         self.proposals = Proposals(
             context.loop,
             node.me,
-            propose=lambda operation: driver.call_core(node.propose, operation),
+            propose=self._propose,
             opens=reopening.wait,
             known=lambda ident: node.replica.is_readable() and node.replica.state.outcome(ident) is not None,
             uploads=Uploads(context.loop, self._share),
         )
         self.barriers = Barriers(context, reopening)
         self._changes = ConfigFileWrites(context, self.proposals, self.barriers.confirm)
+
+    def _propose(self, operation: Operation) -> None:
+        """Pass an operation to the node. If others are pending, let those that arrive together share a message."""
+        if self._node.replica.has_pending:
+            self._driver.call_core_in_batch(self._node.propose, operation)
+        else:
+            self._driver.call_core(self._node.propose, operation)
 
     def _share(self) -> Share:
         """Return this node's share of the staging limits. All configured nodes have equal shares."""
@@ -72,6 +82,19 @@ class LocalFiles:
 
     # -- changes ---------------------------------------------------------------------------------------------
 
+    def start_put(
+        self, path: str, data: Content, if_revision: int | None, operation_id: str
+    ) -> LaterAnswer | Coroutine[None, None, Written]:
+        """Start `put`. An ordinary small file needs no task."""
+        if isinstance(data, bytes) and len(data) <= INLINE_BYTES:
+            ident = parse_operation_id(operation_id)
+            operation = Operation(ident.id, Kind.PUT, path, data, condition=if_revision, since=ident.since)
+            if not may_change_config(operation):
+                later = self.proposals.start(operation, ident, partial(_written, path, len(data)))
+                if later is not None:
+                    return later
+        return self.put(path, data, if_revision, operation_id)
+
     async def put(self, path: str, data: Content, if_revision: int | None, operation_id: str) -> Written:
         """Write a whole file.
 
@@ -79,12 +102,7 @@ class LocalFiles:
         Raises NoSuchEntry if the directory is missing, and Conflict if the entry has a different revision.
         """
         outcome = await self._changes.put(parse_operation_id(operation_id), path, data, if_revision)
-        return {
-            "path": path,
-            "revision": revision_of(outcome),
-            "size": len(data),
-            "durable_on": sorted(outcome.durable_on),
-        }
+        return _written(path, len(data), outcome)
 
     async def write(self, path: str, offset: int, data: bytes, truncate: bool, operation_id: str) -> Written:
         """Write to an existing file. A gap before `offset` is filled with zeros.
@@ -94,13 +112,7 @@ class LocalFiles:
         flags = Flag.TRUNCATE if truncate else Flag.NONE
         outcome = await self._run(operation_id, Kind.WRITE, path, data=data, offset=offset, flags=flags)
         entry = self._node.replica.state.get(path)
-        size = entry.size if entry is not None else offset + len(data)
-        return {
-            "path": path,
-            "revision": revision_of(outcome),
-            "size": size,
-            "durable_on": sorted(outcome.durable_on),
-        }
+        return _written(path, entry.size if entry is not None else offset + len(data), outcome)
 
     async def rm(self, path: str, recursive: bool, operation_id: str) -> Changed:
         """Remove a file or directory. `recursive` allows a non-empty directory. Raises NoSuchEntry, NotEmpty."""
@@ -278,6 +290,10 @@ def _entry(entry: TreeEntry) -> Entry:
         "mtime": entry.mtime / 1e9,
         "writer": entry.writer,
     }
+
+
+def _written(path: str, size: int, outcome: Outcome) -> Written:
+    return {"path": path, "revision": revision_of(outcome), "size": size, "durable_on": sorted(outcome.durable_on)}
 
 
 def _file(entry: TreeEntry) -> FileData:

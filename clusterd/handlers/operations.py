@@ -149,8 +149,8 @@ _TABLE: Final = (
     _answer_to(declared.RECOVER, lambda n, r, c: n.admin.recover(r.members, r.revision, r.who, c.pid)),
     _answer(declared.KEY_ROTATE, lambda n, r: n.admin.rotate_key(r.dry_run)),
     # The replicated tree
-    _answer(declared.FS_PUT, lambda n, r: n.files.put(r.path, r.data, None, r.operation_id)),
-    _answer(declared.FS_CAS, lambda n, r: n.files.put(r.path, r.data, r.revision, r.operation_id)),
+    _answer(declared.FS_PUT, lambda n, r: n.files.start_put(r.path, r.data, None, r.operation_id)),
+    _answer(declared.FS_CAS, lambda n, r: n.files.start_put(r.path, r.data, r.revision, r.operation_id)),
     _answer(declared.FS_WRITE, lambda n, r: n.files.write(r.path, r.offset, r.data, r.truncate, r.operation_id)),
     _answer(declared.FS_RM, lambda n, r: n.files.rm(r.path, r.recursive, r.operation_id)),
     _answer(declared.FS_MKDIR, lambda n, r: n.files.mkdir(r.path, r.parents, r.operation_id)),

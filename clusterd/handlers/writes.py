@@ -14,13 +14,14 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from cfs.errors import StagingGone
-from cfs.events import Outcome
+from cfs.events import COMMIT_DEADLINE, Outcome
 from cfs.limits import INLINE_BYTES, MIB
 from cfs.tree.chunked_bytes import Content
 from cfs.tree.operations import Kind, Operation, Result
 from cfs.tree.outcome_errors import describe_target, outcome_error
+from clusterd.control.server.later_answer import LaterAnswer
 from clusterd.handlers.uploads import Uploads
-from transport.errors import BadArgument, NoQuorum, OutcomeUnknown, Refused
+from transport.errors import BadArgument, ClusterError, NoQuorum, OutcomeUnknown, Refused
 from transport.ids import NodeId
 from transport.io.waiters import Waiters
 
@@ -65,6 +66,7 @@ class Proposals:
     ) -> None:
         self._loop = loop
         self._waiting: Waiters[bytes, Outcome] = Waiters(loop)
+        self._callbacks: dict[bytes, list[Callable[[Outcome], None]]] = {}
         self._writer = writer
         self._propose = propose
         self._opens = opens
@@ -76,6 +78,37 @@ class Proposals:
     def on_outcome(self, outcome: Outcome) -> None:
         """Answer the clients that are waiting for this operation."""
         self._waiting.resolve(outcome.operation.id, outcome)
+        for callback in self._callbacks.pop(outcome.operation.id, ()):
+            callback(outcome)
+
+    def start(
+        self, operation: Operation, ident: OperationId, answer: Callable[[Outcome], object]
+    ) -> LaterAnswer | None:
+        """Propose an operation like `run`, but without a task. Return None if it must wait for the store to reopen.
+
+        answer: returns the client's answer if the operation has succeeded.
+        """
+        later = LaterAnswer(COMMIT_DEADLINE)
+
+        def on_outcome(outcome: Outcome) -> None:
+            error = _error_of(operation, outcome, ident)
+            later.deliver(answer(outcome) if error is None else error)
+
+        operation.writer, operation.time = self._writer, operation.time or time.time_ns()
+        callbacks = self._callbacks.setdefault(operation.id, [])
+        callbacks.append(on_outcome)
+        try:
+            self._propose(operation)
+        except BaseException as error:
+            callbacks.remove(on_outcome)
+            if not callbacks:
+                self._callbacks.pop(operation.id, None)
+            if isinstance(error, NoQuorum):
+                return None
+            if isinstance(error, OutcomeUnknown):
+                error.operation_id = ident.text
+            raise
+        return later
 
     async def run(self, operation: Operation, ident: OperationId) -> Outcome:
         """Propose an operation and wait for its outcome. Raises OutcomeUnknown, or the error for a refusal."""
@@ -123,13 +156,8 @@ class Proposals:
             outcome = await future
         finally:
             self._waiting.discard(operation.id, future)
-        if outcome.result is None:
-            raise OutcomeUnknown(f"{describe_target(operation)}: {outcome.reason}", ident.text)
-        refused = outcome_error(operation, outcome.result)
-        if isinstance(refused, OutcomeUnknown):
-            refused.operation_id = ident.text  # the request's id, not a chunk's
-        if refused is not None:
-            raise refused
+        if (error := _error_of(operation, outcome, ident)) is not None:
+            raise error
         return outcome
 
     async def put(self, ident: OperationId, path: str, data: Content, condition: int | None, mtime: int = 0) -> Outcome:
@@ -211,6 +239,16 @@ class Proposals:
     def refuse_waiting(self, error: Refused) -> None:
         """Refuse the uploads that are still queued."""
         self._uploads.refuse(error)
+
+
+def _error_of(operation: Operation, outcome: Outcome, ident: OperationId) -> ClusterError | None:
+    """Return the error for an operation that was refused or whose outcome is unknown, else None."""
+    if outcome.result is None:
+        return OutcomeUnknown(f"{describe_target(operation)}: {outcome.reason}", ident.text)
+    refused = outcome_error(operation, outcome.result)
+    if isinstance(refused, OutcomeUnknown):
+        refused.operation_id = ident.text  # the request's id, not a chunk's
+    return refused
 
 
 def _chunk(ident: OperationId, path: str, data: Content, offset: int) -> Operation:

@@ -83,6 +83,9 @@ class FakeFiles:
         if not self.quorate:
             raise NoQuorum("2 of 3 votes needed, 1 present")
 
+    def start_put(self, path: str, data: bytes, if_revision: int | None, operation_id: str) -> Any:
+        return self.put(path, data, if_revision, operation_id)
+
     async def put(self, path: str, data: bytes, if_revision: int | None, operation_id: str) -> Any:
         await self._gate(operation_id)
         if operation_id in self.done:

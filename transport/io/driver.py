@@ -70,6 +70,7 @@ class Driver(Generic[_Event]):
                  calls to the core must use `input_time`.
         on_late: called with the delay in seconds if the timer fires more than LATE seconds late.
         """
+        self._loop = loop
         self._core = core
         self._on_event = on_event
         self._input_clock = InputClock(clock, wall_clock, on_jump)
@@ -81,6 +82,7 @@ class Driver(Generic[_Event]):
         self._on_late = on_late
         self._pumping = False
         self._again = False
+        self._batching = False  # `_end_batch` is scheduled
         self._after_events: deque[Callable[[], None]] = deque()
         self.closed = False
 
@@ -106,6 +108,17 @@ class Driver(Generic[_Event]):
             return method(*arguments, now)
         finally:
             self.pump()
+
+    def call_core_in_batch(self, method: Callable[..., Any], *arguments: Any) -> None:
+        """Like `call_core`, but pump only in the next iteration of the loop, once for all calls until then."""
+        if not self._batching:
+            self._batching = True
+            self._loop.call_soon(self._end_batch)
+        method(*arguments, self._input_clock.start_input())
+
+    def _end_batch(self) -> None:
+        self._batching = False
+        self.pump()
 
     def after_events(self, callback: Callable[[], None]) -> None:
         """Call `callback` when all waiting events have been reported, or at once if none are being reported.

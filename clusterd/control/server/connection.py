@@ -15,7 +15,7 @@ import asyncio
 import socket
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeGuard, cast
 
 from pydantic import ValidationError
 
@@ -26,6 +26,7 @@ from clusterd.control.operations import LOG_WRITE
 from clusterd.control.requests import Change, Lease, Request
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.credentials import Peer, peer_of
+from clusterd.control.server.later_answer import LaterAnswer
 from clusterd.control.server.subscriptions import Subscription
 from clusterd.control.server.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError, OutcomeUnknown
@@ -62,7 +63,7 @@ class Node(Protocol):
 
 
 class _Running(NamedTuple):
-    task: asyncio.Task[None]
+    cancel: Callable[[], object]
     request: Request
 
 
@@ -146,8 +147,8 @@ class Connection(asyncio.Protocol):
         self._drained.set()
         if self._deadline is not None:
             self._deadline.cancel()
-        for running in self._requests.values():
-            running.task.cancel()
+        for running in list(self._requests.values()):
+            running.cancel()
         for subscription in self._subscriptions.values():
             subscription.close()
         self._subscriptions.clear()
@@ -260,25 +261,25 @@ class Connection(asyncio.Protocol):
 
     def _handle(self, message: frames.Message) -> None:
         """Handle one message. Raises FrameError if it violates the protocol."""
-        match message:
-            case {"piece": bytes(piece)} if self._greeted:
-                self._contents.add(piece)
-                return
-            case {"args": dict(arguments)}:
-                self._contents.complete(arguments)
-            case _:
-                self._contents.complete({})
-        match message:
-            case {"hello": int(version)} if not self._greeted:
-                self._greet(version, message.get("credential"))
-            case {"id": int(ident), "op": str(name), "args": dict(arguments)} if self._greeted and _fresh(
-                ident, self._requests, self._subscriptions
-            ):
-                self._request(ident, name, arguments)
-            case {"cancel": int(ident)} if self._greeted:
-                self._cancel(ident)
-            case _:
-                raise frames.FrameError("unexpected or invalid message")
+        # Not a match statement, whose patterns for mappings take longer than all of this.
+        if self._greeted and isinstance(piece := message.get("piece"), bytes):
+            self._contents.add(piece)
+            return
+        ident, name, arguments = message.get("id"), message.get("op"), message.get("args")
+        self._contents.complete(arguments if isinstance(arguments, dict) else {})
+        if not self._greeted and isinstance(version := message.get("hello"), int):
+            self._greet(version, message.get("credential"))
+        elif self._greeted and self._is_fresh(ident) and isinstance(name, str) and isinstance(arguments, dict):
+            self._request(ident, name, arguments)
+        elif self._greeted and isinstance(cancelled := message.get("cancel"), int):
+            self._cancel(cancelled)
+        else:
+            raise frames.FrameError("unexpected or invalid message")
+
+    def _is_fresh(self, ident: object) -> TypeGuard[int]:
+        """Return True for a valid id that no pending request or subscription has."""
+        valid = isinstance(ident, int) and 0 <= ident < _MAX_ID
+        return valid and ident not in self._requests and ident not in self._subscriptions
 
     def _greet(self, version: int, credential: object) -> None:
         if self._deadline is not None:
@@ -338,7 +339,7 @@ class Connection(asyncio.Protocol):
     def _cancel(self, ident: int) -> None:
         running = self._requests.get(ident)
         if running is not None:
-            running.task.cancel()
+            running.cancel()
         subscription = self._subscriptions.pop(ident, None)
         if subscription is not None:
             subscription.close()
@@ -374,15 +375,8 @@ class Connection(asyncio.Protocol):
                 self._refuse(ident, "DENIED", *denial)
                 return
             request = operation.request.model_validate(arguments)
-            closed = next((path for path in request.touched() if not self.may_touch(path)), None)
-            unread = next(
-                (path for path in request.read() if not self._server.authority.may_read(self.caller, path)), None
-            )
-            if closed is not None:
-                self._refuse(ident, "DENIED", f"{closed or '/'}: only root and the daemon's user have access", "")
-            elif unread is not None:
-                text = f"{unread or '/'}: only root, the daemon's user and members of its group may read files"
-                self._refuse(ident, "DENIED", text, "")
+            if denied := self._denied_path(request):
+                self._refuse(ident, "DENIED", denied, "")
             elif operation.stream:
                 self._subscribe(ident, operation, request)
             else:
@@ -394,13 +388,62 @@ class Connection(asyncio.Protocol):
         except Exception:
             self._answer_bug(ident, name, request)
 
+    def _denied_path(self, request: Request) -> str:
+        """Return the reason for refusing a request that names a path to which the caller has no access, or ""."""
+        authority = self._server.authority
+        if authority.owner(self.caller):
+            return ""
+        for path in request.touched():
+            if not authority.may_touch(self.caller, path):
+                return f"{path or '/'}: only root and the daemon's user have access"
+        for path in request.read():
+            if not authority.may_read(self.caller, path):
+                return f"{path or '/'}: only root, the daemon's user and members of its group may read files"
+        return ""
+
     def _start(self, ident: int, name: str, result: object, request: Request) -> None:
-        if asyncio.iscoroutine(result):
+        if isinstance(result, LaterAnswer):
+            self._answer_later(ident, result, request)
+        elif asyncio.iscoroutine(result):
             if self._shares_time:
                 self._server.readers_budget.charge_turn()
             task = self._server.loop.create_task(self._finish(ident, name, result, request))
-            self._requests[ident] = _Running(task, request)
+            self._requests[ident] = _Running(task.cancel, request)
             task.add_done_callback(lambda _: self._finished(ident, result))
+        else:
+            self.send({"id": ident, "ok": result})
+
+    def _answer_later(self, ident: int, later: LaterAnswer, request: Request) -> None:
+        if later.result is not None:
+            self._send_result(ident, later.result)
+            return
+        timer: asyncio.TimerHandle | None = None
+
+        def end() -> None:
+            later.abandon()
+            if timer is not None:
+                timer.cancel()
+            del self._requests[ident]
+            if self._open and not self._reading and not self._pumping:
+                self._pump_later()
+
+        def deliver(result: object) -> None:
+            end()
+            self._send_result(ident, result)
+
+        def time_out() -> None:
+            end()
+            self.send({"id": ident, "error": self._timed_out(request, seconds)})
+
+        later.deliver = deliver
+        self._requests[ident] = _Running(end, request)
+        seconds = request.patience()
+        if seconds is not None and seconds <= later.within:
+            timer = self._server.loop.call_later(seconds, time_out)
+
+    def _send_result(self, ident: int, result: object) -> None:
+        if isinstance(result, ClusterError):
+            self.send({"id": ident, "error": errors.describe(result, self._node.node_id)})
         else:
             self.send({"id": ident, "ok": result})
 
@@ -474,7 +517,3 @@ class Connection(asyncio.Protocol):
             self.send({"id": ident, "error": self._unknown(request, text)})
         else:
             self._refuse(ident, "FAILED", text, "")
-
-
-def _fresh(ident: int, *used: Mapping[int, object]) -> bool:
-    return 0 <= ident < _MAX_ID and not any(ident in table for table in used)

@@ -47,6 +47,8 @@ class Socket:
         finally:
             self._memory.process_output(self._number)
 
+    call_core_in_batch = call_core
+
     def read_config(self) -> bytes:
         """Return the text that this node started with."""
         return self.node.active_config.config.text

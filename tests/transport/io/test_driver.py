@@ -77,6 +77,18 @@ async def test_single_datagrams_are_not_sent_in_trains() -> None:
     assert runs == [[b"a", b"b", b"a", b"b"], [b"c"], [b"d"]]
 
 
+async def test_the_calls_of_a_batch_are_pumped_together() -> None:
+    """Their datagrams are sent in one call, in the next iteration of the loop."""
+    world, runs = World(), []
+    world.send = lambda _link, _address, run: runs.append(run)  # type: ignore[method-assign]
+    for data in (b"a", b"b"):
+        world.driver.call_core_in_batch(world.core.queue_datagram, data)
+    assert runs == []
+    await asyncio.sleep(0)
+    world.driver.close()
+    assert runs == [[b"a", b"b"]]
+
+
 async def test_sends_before_reporting_events() -> None:
     """Datagrams are sent before events are reported."""
     world = World()

@@ -1,0 +1,34 @@
+"""Lets a handler answer a request from a callback. A task for each small write would double the time that it takes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from transport.errors import ClusterError
+
+
+def _ignore(_result: object) -> None:
+    """Drop the result of a request for which nobody waits."""
+
+
+class LaterAnswer:
+    """The answer to a request whose work has been started.
+
+    within:  seconds after which the handler has called `deliver` at the latest.
+    deliver: called once with the small answer or a ClusterError. The connection sets it as soon as the handler returns.
+    """
+
+    __slots__ = ("deliver", "result", "within")
+
+    def __init__(self, within: float) -> None:
+        self.within = within
+        self.deliver: Callable[[object], None] = self._keep
+        self.result: object | ClusterError | None = None
+        """The result, if it was delivered before the handler returned."""
+
+    def _keep(self, result: object) -> None:
+        self.result = result
+
+    def abandon(self) -> None:
+        """Drop the answer. The work continues."""
+        self.deliver = _ignore

@@ -1,0 +1,50 @@
+"""Tests the writes that whole nodes answer without a task."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from cfs.errors import Conflict
+from cfs.limits import INLINE_BYTES
+from clusterd.control.server.later_answer import LaterAnswer
+from tests.clusterd.handlers.config_clients import Socket, formed
+
+
+async def result_of(socket: Socket, later: object) -> Any:
+    assert isinstance(later, LaterAnswer)
+    while later.result is None:
+        await socket.step()
+    return later.result
+
+
+async def test_a_small_write_is_answered_by_its_outcome() -> None:
+    """Repeated requests get the same answer, whether the first is pending or not, and a refusal is delivered too."""
+    socket = Socket(formed(), 1)
+    files, ident = socket.backend.files, socket.ident()
+    first, second = (files.start_put("a", b"xy", None, ident) for _ in range(2))
+    written = await result_of(socket, first)
+    assert (written["path"], written["size"]) == ("a", 2) and len(written["durable_on"]) >= 2
+    assert await result_of(socket, second) == written
+    assert (await result_of(socket, files.start_put("a", b"xy", None, ident)))["revision"] == written["revision"]
+    assert isinstance(await result_of(socket, files.start_put("a", b"z", 0, socket.ident())), Conflict)
+    assert not files.proposals._callbacks
+
+
+async def test_other_writes_need_a_task() -> None:
+    """These are large files, the configuration, and writes that may have to wait for the store."""
+    memory = formed()
+    socket = Socket(memory, 1)
+    files = socket.backend.files
+    started = [
+        files.start_put("a", bytes(INLINE_BYTES + 1), None, socket.ident()),
+        files.start_put("corosync.conf", b"", None, socket.ident()),
+    ]
+    memory.kill(2)
+    memory.kill(3)
+    memory.run(2.0)
+    started.append(files.start_put("a", b"x", None, socket.ident()))
+    for work in started:
+        assert asyncio.iscoroutine(work)
+        work.close()
+    assert not files.proposals._callbacks
