@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.mutants.mutant import Mutant
 
-NODE = "clusterd/node/node.py"
+NODE = "clusterd/node/router.py"
 RECONFIGURE = "clusterd/reconfig/agreement.py"
 GROUPS = ("G1", "G2", "G3", "G4", "G5", "G6")  # tests/sim/checkers/groups.py
 

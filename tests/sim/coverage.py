@@ -21,6 +21,7 @@ WANTED = (
     "quorum",
     "cfs",
     "clusterd/node/node.py",
+    "clusterd/node/router.py",
     "clusterd/reconfig/agreement.py",
     "clusterd/reconfig/key_rotation.py",
 )

@@ -9,7 +9,7 @@ import pytest
 
 from clusterd.control.errors import SentInPart
 from clusterd.handlers import group_senders
-from clusterd.node.node import GROUPS_BACKLOG
+from clusterd.node.router import GROUPS_BACKLOG
 from tests.clusterd.handlers.group_world import Direct, G, World, message_data, turns
 from transport.errors import BadArgument, NoQuorum, QueueFull, TooLarge
 from transport.groups import MAX_MESSAGE, Reason

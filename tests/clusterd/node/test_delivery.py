@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from clusterd.node.events import GroupRoom
-from clusterd.node.node import GROUPS_BACKLOG, GROUPS_MESSAGES
+from clusterd.node.router import GROUPS_BACKLOG, GROUPS_MESSAGES
 from quorum.events import Verdict
 from tests.clusterd.memory import MemoryCluster
 from transport.events import ConfigurationChange
