@@ -50,6 +50,12 @@ def _ping(node: NodeHandlers, _: ask.NoArguments) -> status.Pong:
     return {"contract": CONTRACT, "version": node.version, "log_index": node.log_index}
 
 
+def _put(node: NodeHandlers, asked: ask.Put, revision: int | None, client: Client) -> object:
+    """Write a file, after the client's earlier changes."""
+    put = node.files.put if client.has_unstarted_requests else node.files.start_put
+    return put(asked.path, asked.data, revision, asked.operation_id)
+
+
 def _list(node: NodeHandlers, asked: ask.List, client: Client) -> files.Listing:
     """Return a page of a directory without the entries that this client may not see."""
     page = node.files.ls(asked.path, asked.recursive, asked.after, asked.limit)
@@ -149,8 +155,8 @@ _TABLE: Final = (
     _answer_to(declared.RECOVER, lambda n, r, c: n.admin.recover(r.members, r.revision, r.who, c.pid)),
     _answer(declared.KEY_ROTATE, lambda n, r: n.admin.rotate_key(r.dry_run)),
     # The replicated tree
-    _answer(declared.FS_PUT, lambda n, r: n.files.start_put(r.path, r.data, None, r.operation_id)),
-    _answer(declared.FS_CAS, lambda n, r: n.files.start_put(r.path, r.data, r.revision, r.operation_id)),
+    _answer_to(declared.FS_PUT, lambda n, r, client: _put(n, r, None, client)),
+    _answer_to(declared.FS_CAS, lambda n, r, client: _put(n, r, r.revision, client)),
     _answer(declared.FS_WRITE, lambda n, r: n.files.write(r.path, r.offset, r.data, r.truncate, r.operation_id)),
     _answer(declared.FS_RM, lambda n, r: n.files.rm(r.path, r.recursive, r.operation_id)),
     _answer(declared.FS_MKDIR, lambda n, r: n.files.mkdir(r.path, r.parents, r.operation_id)),

@@ -88,21 +88,25 @@ class Proposals:
 
         answer: returns the client's answer if the operation has succeeded.
         """
-        later = LaterAnswer(COMMIT_DEADLINE)
 
         def on_outcome(outcome: Outcome) -> None:
             error = _error_of(operation, outcome, ident)
             later.deliver(answer(outcome) if error is None else error)
 
+        def forget() -> None:
+            callbacks = self._callbacks.get(operation.id, [])
+            if on_outcome in callbacks:
+                callbacks.remove(on_outcome)
+                if not callbacks:
+                    del self._callbacks[operation.id]
+
+        later = LaterAnswer(COMMIT_DEADLINE, forget)
         operation.writer, operation.time = self._writer, operation.time or time.time_ns()
-        callbacks = self._callbacks.setdefault(operation.id, [])
-        callbacks.append(on_outcome)
+        self._callbacks.setdefault(operation.id, []).append(on_outcome)
         try:
             self._propose(operation)
         except BaseException as error:
-            callbacks.remove(on_outcome)
-            if not callbacks:
-                self._callbacks.pop(operation.id, None)
+            later.abandon()
             if isinstance(error, NoQuorum):
                 return None
             if isinstance(error, OutcomeUnknown):

@@ -35,6 +35,7 @@ class FakeClient:
 
     pid = 7
     connected = True
+    has_unstarted_requests = False
     max_queue = 256
 
     def __init__(self, writable: bool = True) -> None:

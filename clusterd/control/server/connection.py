@@ -84,6 +84,7 @@ class Connection(asyncio.Protocol):
         self._reader = frames.Reader(_SMALL_MESSAGE, _FEW_ITEMS)
         self._contents = Contents(0)
         self._requests: dict[int, _Running] = {}
+        self._unstarted: set[int] = set()  # requests whose task has not run yet
         self._subscriptions: dict[int, Subscription] = {}
         self._greeted = False
         self._credential = ""  # the ticket or token of the user for whom the process acts
@@ -174,6 +175,10 @@ class Connection(asyncio.Protocol):
     @property
     def writable(self) -> bool:
         return self._open and self._drained.is_set()
+
+    @property
+    def has_unstarted_requests(self) -> bool:
+        return bool(self._unstarted)
 
     @property
     def connected(self) -> bool:
@@ -409,12 +414,14 @@ class Connection(asyncio.Protocol):
                 self._server.readers_budget.charge_turn()
             task = self._server.loop.create_task(self._finish(ident, name, result, request))
             self._requests[ident] = _Running(task.cancel, request)
+            self._unstarted.add(ident)
             task.add_done_callback(lambda _: self._finished(ident, result))
         else:
             self.send({"id": ident, "ok": result})
 
     def _answer_later(self, ident: int, later: LaterAnswer, request: Request) -> None:
         if later.result is not None:
+            later.abandon()
             self._send_result(ident, later.result)
             return
         timer: asyncio.TimerHandle | None = None
@@ -450,10 +457,12 @@ class Connection(asyncio.Protocol):
     def _finished(self, ident: int, work: Coroutine[Any, Any, object]) -> None:
         work.close()  # the task may have been cancelled before it started
         self._requests.pop(ident, None)
+        self._unstarted.discard(ident)
         if self._open and not self._reading:
             self._continue()
 
     async def _finish(self, ident: int, name: str, work: Coroutine[Any, Any, object], request: Request) -> None:
+        self._unstarted.discard(ident)
         seconds = request.patience()
         try:
             async with asyncio.timeout(seconds) as timer:

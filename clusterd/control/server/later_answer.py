@@ -7,7 +7,7 @@ from collections.abc import Callable
 from transport.errors import ClusterError
 
 
-def _ignore(_result: object) -> None:
+def _ignore(_result: object = None) -> None:
     """Drop the result of a request for which nobody waits."""
 
 
@@ -16,12 +16,14 @@ class LaterAnswer:
 
     within:  seconds after which the handler has called `deliver` at the latest.
     deliver: called once with the small answer or a ClusterError. The connection sets it as soon as the handler returns.
+    forget:  called by `abandon`, so that the handler can free what it keeps for the answer.
     """
 
-    __slots__ = ("deliver", "result", "within")
+    __slots__ = ("deliver", "forget", "result", "within")
 
-    def __init__(self, within: float) -> None:
+    def __init__(self, within: float, forget: Callable[[], None] = lambda: None) -> None:
         self.within = within
+        self.forget = forget
         self.deliver: Callable[[object], None] = self._keep
         self.result: object | ClusterError | None = None
         """The result, if it was delivered before the handler returned."""
@@ -31,4 +33,5 @@ class LaterAnswer:
 
     def abandon(self) -> None:
         """Drop the answer. The work continues."""
-        self.deliver = _ignore
+        self.forget()
+        self.deliver, self.forget = _ignore, _ignore  # this also ends the reference cycles

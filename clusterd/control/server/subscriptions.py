@@ -35,6 +35,11 @@ class Client(Protocol):
     def connected(self) -> bool: ...
 
     @property
+    def has_unstarted_requests(self) -> bool:
+        """True if the task of an earlier request has not run yet. Later requests must not overtake it."""
+        ...
+
+    @property
     def max_queue(self) -> int:
         """The maximum number of events queued per subscription for this client."""
         ...

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 from cfs.errors import Conflict
 from cfs.limits import INLINE_BYTES
+from clusterd.control import frames
 from clusterd.control.server.later_answer import LaterAnswer
+from clusterd.control.server.server import ControlServer
+from clusterd.handlers.operations import OPERATIONS
+from tests.clusterd.control.server.test_server import request
 from tests.clusterd.handlers.config_clients import Socket, formed
+from transport.core import SilentLog
 
 
 async def result_of(socket: Socket, later: object) -> Any:
@@ -29,6 +35,37 @@ async def test_a_small_write_is_answered_by_its_outcome() -> None:
     assert (await result_of(socket, files.start_put("a", b"xy", None, ident)))["revision"] == written["revision"]
     assert isinstance(await result_of(socket, files.start_put("a", b"z", 0, socket.ident())), Conflict)
     assert not files.proposals._callbacks
+
+
+async def test_an_abandoned_answer_keeps_nothing() -> None:
+    """Otherwise, a client could fill the memory by repeating and cancelling a pending write."""
+    socket = Socket(formed(), 1)
+    later = socket.backend.files.start_put("a", b"x", None, socket.ident())
+    assert isinstance(later, LaterAnswer)
+    later.abandon()
+    assert not socket.backend.files.proposals._callbacks
+
+
+async def test_a_write_does_not_overtake_earlier_requests(tmp_path: Path) -> None:
+    """Requests that a client sends together are applied in their order."""
+    socket = Socket(formed(), 1)
+    server = ControlServer(socket.backend, OPERATIONS, str(tmp_path / "s"), SilentLog())
+    await server.start()
+    _, writer = await asyncio.open_unix_connection(tmp_path / "s")
+    changes: list[tuple[str, dict[str, Any]]] = [
+        ("fs_put", {"path": "x", "data": b"old"}),
+        ("fs_rm", {"path": "x"}),
+        ("fs_put", {"path": "x", "data": b"new"}),
+    ]
+    sent = [request(n, name, operation_id=socket.ident(), **more) for n, (name, more) in enumerate(changes)]
+    writer.write(b"".join(frames.pack(message) for message in [{"hello": 1, "client": "test"}, *sent]))
+    state = socket.node.replica.state
+    before = state.revision
+    while state.revision < before + 3:
+        await socket.step()
+    writer.close()
+    await server.close()
+    assert state.cat("x") == b"new"
 
 
 async def test_other_writes_need_a_task() -> None:
