@@ -360,13 +360,11 @@ class LogFile:
             os.posix_fadvise(self._fd, self._size, 0, os.POSIX_FADV_WILLNEED)
             os.pwrite(self._fd, bytes(self._zeros_end - self._size), self._size)
 
-    def _cut_zeros(self) -> bool:
-        """End the segment after its last frame. Return True if it had zeros there."""
-        if self._zeros_end <= self._size:
-            return False
-        os.ftruncate(self._fd, self._size)
-        self._zeros_end = 0
-        return True
+    def _cut_zeros(self) -> None:
+        """End the segment after its last frame."""
+        if self._zeros_end > self._size:
+            os.ftruncate(self._fd, self._size)
+            self._zeros_end = 0
 
     def _write(self, data: bytes) -> None:
         files.write(self._fd, data, self._size)
@@ -393,8 +391,8 @@ class LogFile:
         if self._size < SEGMENT_BYTES or self.end.index < self._segments[-1].first:
             return
         self._sync(self.end)
-        if self._cut_zeros():  # in any but the last segment, they would count as damage
-            files.sync(self._fd)
+        self._cut_zeros()  # in any but the last segment, they would count as damage
+        files.sync(self._fd)  # even without zeros, because an earlier process may have cut them off
         segment = self._new_segment(self._directory, self.end)
         fd = os.open(segment.path, os.O_WRONLY)
         os.close(self._fd)
