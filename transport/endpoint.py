@@ -110,6 +110,7 @@ class Endpoint:
         """True while this node sends and receives."""
         self.accepts_probes = False
         """True while a network measurement on this node needs ProbeReceived events."""
+        self._resent = 0  # messages that this node has resent, or that others have resent for it
         self._trains_from = -NEVER  # frames are not sealed as trains before this time
         self._stopped = False  # permanently, by stop()
         self._started = False  # start() was called
@@ -398,8 +399,9 @@ class Endpoint:
         whole: list[tuple[NodeId, LinkId, Address]] = []
         cut: list[tuple[NodeId, LinkId, Address]] = []
         smallest = size
-        if send.redundant and send.kind == "mcast":
-            self._trains_from = now + FRAGMENTS_AFTER_LOSS
+        resent = self.srp.stats.answered + self.srp.stats.returned
+        if resent != self._resent:
+            self._resent, self._trains_from = resent, now + FRAGMENTS_AFTER_LOSS
         for peer in send.to:
             for link, address, room in self.links.route(peer, send.redundant):
                 budget = room - WHOLE_OVERHEAD
@@ -419,7 +421,7 @@ class Endpoint:
         """Return the datagrams of a frame for paths that carry at most `budget` bytes of it in one datagram."""
         multicast = send.kind == "mcast"
         size = sealed_trains.piece_size(len(send.frame), budget + WHOLE_OVERHEAD)
-        allowed = multicast and size and now >= self._trains_from
+        allowed = multicast and size and not send.redundant and now >= self._trains_from
         if allowed and all(self.links.opens_trains(peer, link) for peer, link, _ in ways):
             return self.security.seal_train(send.frame, size, now)
         pieces = self._fragmenter.split(send.frame, budget, send.frame[:MCAST_HEAD] if multicast else b"")

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from math import inf
 
-from transport.core import earliest
+from transport.core import earliest, sooner
 from transport.events import Beat, Progress
 from transport.ids import NodeId
 from transport.totem.context import Installed, RingContext
@@ -157,8 +157,10 @@ class Operational:
             self._shorten_rest(now, self._has_news())
         elif direct and ring.last_sender() in waiting:
             self._report_at, self._unreported_bytes, self._reported = None, 0, (ring.window.aru, value)
+        elif direct:
+            self._report_at = sooner(self._report_at, max(now + REPORT_DELAY, self._expected_return()))
         elif ring.others:
-            self._report_at = max(now + (REPORT_DELAY if direct else 0.0), self._expected_return())
+            self._report_at = max(now, self._expected_return())
 
     # The token
 

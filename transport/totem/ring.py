@@ -251,7 +251,9 @@ class Ring:
         token = self.arrived or self.held
         if (token is not None and seq > token.seq) or not self.window.add(seq, frame):
             self._stats.duplicates += 1
-            self._stats.returned += mcast_sender(frame) == self.me
+            if mcast_sender(frame) == self.me:  # another member has resent it, so the token will not show the loss
+                self._stats.returned += 1
+                self._stretch = 1
             return False
         if seq > self.seq:
             self.seq = seq

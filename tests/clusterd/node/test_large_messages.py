@@ -18,11 +18,11 @@ MESSAGE = bytes(range(256)) * 100
 
 
 class WatchedCluster(MemoryCluster):
-    """Three members of a group. Counts the datagrams by type, and loses all trains while `spoiling` is True."""
+    """Three members of a group. Counts the datagrams by type, and loses the trains for the addresses in `spoiled`."""
 
     def __init__(self) -> None:
         self.types: Counter[int] = Counter()
-        self.spoiling = False
+        self.spoiled: set[str] = set()
         super().__init__(3)
         self.run(3.0)
         for number, host in self.hosts.items():
@@ -33,7 +33,7 @@ class WatchedCluster(MemoryCluster):
 
     def _carry(self, sender: int, link: int, address: tuple[str, int], data: bytes) -> None:
         self.types[data[1]] += 1
-        if not (self.spoiling and data[1] == TRAIN):
+        if address[0] not in self.spoiled or data[1] != TRAIN:
             super()._carry(sender, link, address, data)
 
     def send(self) -> int:
@@ -70,12 +70,13 @@ def test_older_peers_get_fragments(monkeypatch: pytest.MonkeyPatch) -> None:
     assert WatchedCluster().send() == 0
 
 
-def test_spoiled_trains_cannot_stop_messages() -> None:
+@pytest.mark.parametrize("victims", [(2, 3), (2,)], ids=["the sender resends", "the next member resends"])
+def test_spoiled_trains_cannot_stop_messages(victims: tuple[int, ...]) -> None:
     """After a loss, messages travel in fragments for a while, and then in trains again."""
     cluster = WatchedCluster()
-    cluster.spoiling = True
+    cluster.spoiled = {f"10.0.0.{node}" for node in victims}
     assert cluster.send() > 0
     assert cluster.send() == 0
-    cluster.spoiling = False
+    cluster.spoiled.clear()
     cluster.run(FRAGMENTS_AFTER_LOSS)
     assert cluster.send() > 0
