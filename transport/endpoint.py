@@ -34,6 +34,7 @@ from transport.link.links import LinkEvent, Links, Resolve
 from transport.link.packets import PING
 from transport.link.path import NEVER
 from transport.link.status import PathRow
+from transport.link.trains import cut_train
 from transport.probe.wire import PREFIX
 from transport.security import sealed_trains
 from transport.security.key_exchange import ClusterKeyReceived, RemovalNotice, SenderKeyExchanged, SessionEstablished
@@ -63,17 +64,24 @@ Event = ReportedEvent | Beat
 class Transmit:
     """A batch of datagrams to send in order on the socket of `link`.
 
-    Several Transmits may share the `datagrams` list, so it must not be modified.
+    Several Transmits may share the `parts` list, so it must not be modified.
 
-    urgent: True for a ping, pong, probe or key message, which is sent before any waiting data.
-    single: True if each datagram must be sent in a call of its own (see transport/link/trains.py).
+    parts:   the datagrams; with `segment`, a single item in which they follow each other.
+    urgent:  True for a ping, pong, probe or key message, which is sent before any waiting data.
+    single:  True if each datagram must be sent in a call of its own (see transport/link/trains.py).
+    segment: 0, or the size of all datagrams but the last.
     """
 
     link: LinkId
     address: Address
-    datagrams: list[bytes]
+    parts: list[bytes]
     urgent: bool = False
     single: bool = False
+    segment: int = 0
+
+    @property
+    def datagrams(self) -> list[bytes]:
+        return cut_train(self.parts[0], self.segment) if self.segment else self.parts
 
 
 MAX_PROBE_EVENTS = 256
@@ -413,19 +421,28 @@ class Endpoint:
         if whole:
             self._send_data(whole, [self.security.seal_ring(b"\x00" + send.frame, now)], single, now)
         if cut:
-            self._send_data(cut, self._seal_pieces(send, cut, smallest, now), single, now)
+            self._send_pieces(send, cut, smallest, single, now)
 
-    def _seal_pieces(
-        self, send: Send, ways: list[tuple[NodeId, LinkId, Address]], budget: int, now: float
-    ) -> list[bytes]:
-        """Return the datagrams of a frame for paths that carry at most `budget` bytes of it in one datagram."""
-        multicast = send.kind == "mcast"
+    def _send_pieces(
+        self, send: Send, ways: list[tuple[NodeId, LinkId, Address]], budget: int, single: bool, now: float
+    ) -> None:
+        """Queue a frame for paths that carry at most `budget` bytes of it in one datagram."""
+        links, multicast = self.links, send.kind == "mcast"
         size = sealed_trains.piece_size(len(send.frame), budget + WHOLE_OVERHEAD)
-        allowed = multicast and size and not send.redundant and now >= self._trains_from
-        if allowed and all(self.links.opens_trains(peer, link) for peer, link, _ in ways):
-            return self.security.seal_train(send.frame, size, now)
-        pieces = self._fragmenter.split(send.frame, budget, send.frame[:MCAST_HEAD] if multicast else b"")
-        return [self.security.seal_ring(piece, now) for piece in pieces]
+        allowed = multicast and size and not single and now >= self._trains_from
+        if not (allowed and all(links.opens_trains(peer, link) for peer, link, _ in ways)):
+            pieces = self._fragmenter.split(send.frame, budget, send.frame[:MCAST_HEAD] if multicast else b"")
+            self._send_data(ways, [self.security.seal_ring(piece, now) for piece in pieces], single, now)
+            return
+        train, segment = self.security.seal_train(send.frame, size, now), size + sealed_trains.HEAD
+        full = (len(train) - 1) // segment
+        for peer, link, address in ways:
+            links.count_sent(peer, link, segment, now, full)
+            links.count_sent(peer, link, len(train) - full * segment, now)
+            if links.carries_trains(peer, link):
+                self.out.append(Transmit(link, address, [train], segment=segment))
+            else:
+                self.out.append(Transmit(link, address, cut_train(train, segment), single=True))
 
     def _send_data(
         self, ways: list[tuple[NodeId, LinkId, Address]], datagrams: list[bytes], single: bool, now: float

@@ -47,7 +47,19 @@ class Sender(Protocol):
     """The socket methods that the driver calls."""
 
     def send(self, link: LinkId, address: Address, run: list[bytes]) -> None: ...
+    def send_train(self, link: LinkId, address: Address, train: bytes, segment: int) -> None: ...
     def send_urgent(self, link: LinkId, address: Address, data: bytes) -> None: ...
+
+
+def _send_runs(sender: Sender, runs: dict[tuple[LinkId, Address, bool], list[bytes]]) -> None:
+    """Send and remove the datagrams for each link and address. The third part of a key is `Transmit.single`."""
+    for (link, address, single), run in runs.items():
+        if single:
+            for data in run:
+                sender.send(link, address, [data])
+        else:
+            sender.send(link, address, run)
+    runs.clear()
 
 
 def wall_clock() -> float:
@@ -171,14 +183,15 @@ class Driver(Generic[_Event]):
             if sender is None:
                 continue
             if out.urgent:
-                for data in out.datagrams:
+                for data in out.parts:
                     sender.send_urgent(out.link, out.address, data)
+            elif out.segment:
+                _send_runs(sender, runs)
+                sender.send_train(out.link, out.address, out.parts[0], out.segment)
             else:
-                runs.setdefault((out.link, out.address, out.single), []).extend(out.datagrams)
+                runs.setdefault((out.link, out.address, out.single), []).extend(out.parts)
         if sender is not None:
-            for (link, address, single), run in runs.items():
-                for part in [[data] for data in run] if single else (run,):
-                    sender.send(link, address, part)
+            _send_runs(sender, runs)
 
     def _update_alarm(self) -> None:
         """Set the timer again if the deadline is now earlier or much later.

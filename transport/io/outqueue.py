@@ -17,7 +17,7 @@ from typing import Any, Protocol
 
 from transport.io.sockopts import SOL_UDP, UDP_SEGMENT
 from transport.link.events import Address
-from transport.link.trains import split_trains
+from transport.link.trains import is_one_call, split_trains
 
 DATA_BYTES = 4 << 20  # bytes of waiting data per socket
 URGENT_MAX = 256  # waiting urgent datagrams per socket
@@ -100,6 +100,11 @@ class OutQueue:
             self._data_bytes += len(data)
             self._data.append((address, data))
 
+    def try_train(self, address: Address, train: bytes, segment: int) -> bool:
+        """Send the datagrams in `train` in one call (see `cut_train`). Return False if nothing was sent."""
+        possible = self.gso and not self.waiting and is_one_call(train, segment)
+        return possible and self._send_train(address, [train], segment)
+
     def on_writable(self) -> None:
         """Send waiting datagrams, urgent ones first, now that the socket has room again."""
         while self._urgent:
@@ -117,7 +122,7 @@ class OutQueue:
             return [] if self._send_one(address, batch[0]) else batch
         sent = 0
         for run in split_trains(batch) if self.gso else ([data] for data in batch):
-            if len(run) > 1 and self._send_train(address, run):
+            if len(run) > 1 and self._send_train(address, run, len(run[0])):
                 sent += len(run)
                 continue
             for data in run:
@@ -126,12 +131,12 @@ class OutQueue:
                 sent += 1
         return []
 
-    def _send_train(self, address: Address, run: list[bytes]) -> bool:
-        """Send a run in one call.
+    def _send_train(self, address: Address, run: list[bytes], segment: int) -> bool:
+        """Send a run in one call. The kernel joins it and cuts it into datagrams of `segment` bytes.
 
         Return False if nothing was sent; sending the datagrams one by one will reveal the reason.
         """
-        control: list[tuple[int, int, Any]] = [(SOL_UDP, UDP_SEGMENT, _SEGMENT.pack(len(run[0])))]
+        control: list[tuple[int, int, Any]] = [(SOL_UDP, UDP_SEGMENT, _SEGMENT.pack(segment))]
         try:
             size = self._sock.sendmsg(run, control, socket.MSG_DONTWAIT, address)
         except OSError as error:
@@ -139,7 +144,7 @@ class OutQueue:
                 self.gso = False
             return False
         self.stats.trains += 1
-        self.stats.datagrams += len(run)
+        self.stats.datagrams += -(-size // segment)
         self.stats.bytes += size
         return True
 

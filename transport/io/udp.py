@@ -33,6 +33,7 @@ from transport.io.sockopts import (
 )
 from transport.link.events import Address
 from transport.link.mtu import headers
+from transport.link.trains import cut_train
 from transport.security.sealed_trains import TrainJoiner
 
 Datagram = tuple[LinkId, Address, bytes]
@@ -230,6 +231,12 @@ class UdpSockets:
         entry.out.send_data(address, run)
         if entry.out.waiting:
             self._watch_for_room(entry)
+
+    def send_train(self, link: LinkId, address: Address, train: bytes, segment: int) -> None:
+        """Send datagrams that follow each other in `train`. All but the last have `segment` bytes."""
+        entry = self._links.get(link)
+        if self._cuts_out or entry is None or entry.out is None or not entry.out.try_train(address, train, segment):
+            self.send(link, address, cut_train(train, segment))
 
     def send_urgent(self, link: LinkId, address: Address, data: bytes) -> None:
         """Send a ping, pong, probe or handshake before any waiting data. Queued data cannot cause it to be dropped."""

@@ -54,6 +54,16 @@ def split_trains(batch: list[bytes]) -> Iterable[list[bytes]]:
         yield run
 
 
+def cut_train(train: bytes, segment: int) -> list[bytes]:
+    """Return the datagrams that follow each other in `train`. All but the last have `segment` bytes."""
+    return [train[at : at + segment] for at in range(0, len(train), segment)]
+
+
+def is_one_call(train: bytes, segment: int) -> bool:
+    """Return True if the kernel accepts these datagrams in one call (see `cut_train`)."""
+    return len(train) <= min(MAX_BYTES, MAX_DATAGRAMS * segment)
+
+
 def train_length(size: int, payload: int) -> int:
     """Return how many datagrams with `payload` bytes each form a train as long as a burst of `size` bytes.
 

@@ -244,8 +244,8 @@ class PacketProtection:
         """Return a RING datagram that all peers can open. It is 32 bytes longer than `plaintext`."""
         return self._sender_key(now).seal(plaintext)
 
-    def seal_train(self, frame: bytes, size: int, now: float) -> list[bytes]:
-        """Return TRAIN datagrams that all peers can open together. size: see `piece_size` in sealed_trains.py."""
+    def seal_train(self, frame: bytes, size: int, now: float) -> bytes:
+        """Return consecutive TRAIN datagrams that all peers can open. size: see `piece_size` in sealed_trains.py."""
         return self._sender_key(now).seal_train(frame, size)
 
     def _sender_key(self, now: float) -> SenderKey:

@@ -48,10 +48,15 @@ def piece_size(frame: int, payload: int) -> int:
     return size if total <= min(MAX_BYTES, size * MAX_PIECES) else 0
 
 
-def cut_train(associated: bytes, sealed: bytes, size: int) -> list[bytes]:
-    """Return the datagrams of a sealed frame, with pieces of `size` bytes."""
+def make_train(associated: bytes, sealed: bytes, size: int) -> bytes:
+    """Return the datagrams of a sealed frame, one after the other, with pieces of `size` bytes."""
     name = associated + sealed[-_MARK:]
-    return [name + _INDEXES[i] + sealed[i * size : (i + 1) * size] for i in range(associated[3])]
+    parts: list[bytes] = []
+    for index in range(associated[3]):
+        parts.append(name)  # when compiled, three appends are faster than `+=`
+        parts.append(_INDEXES[index])
+        parts.append(sealed[index * size : (index + 1) * size])
+    return b"".join(parts)
 
 
 class TrainJoiner:

@@ -25,7 +25,7 @@ from transport.core import Entropy
 from transport.ids import NodeId
 from transport.security.handshake import RING, TRAIN, VERSION
 from transport.security.replay import ReplayWindow
-from transport.security.sealed_trains import TAG, TrainCollector, cut_train
+from transport.security.sealed_trains import TAG, TrainCollector, make_train
 
 RENEW_AFTER: Final = 120.0
 RENEW_PACKETS: Final = 1 << 22
@@ -66,13 +66,13 @@ class SenderKey:
         header = self._prefix + counter
         return header + self._encrypt(_ZERO4 + counter, plaintext, header)
 
-    def seal_train(self, frame: bytes, size: int) -> list[bytes]:
-        """Return TRAIN datagrams with pieces of `size` bytes (sealed_trains.py), and advance the counter by one."""
+    def seal_train(self, frame: bytes, size: int) -> bytes:
+        """Return consecutive TRAIN datagrams with pieces of `size` bytes, and advance the counter by one."""
         count = -(-(len(frame) + TAG) // size)
         counter = self.counter.to_bytes(8, "big")
         self.counter += 1
         header = bytes((VERSION, TRAIN, 0, count)) + self._prefix[4:] + counter
-        return cut_train(header, self._encrypt(_ZERO4 + counter, frame, header), size)
+        return make_train(header, self._encrypt(_ZERO4 + counter, frame, header), size)
 
 
 class OwnKeys:

@@ -62,6 +62,9 @@ class World:
     def send(self, _link: LinkId, _address: Address, run: list[bytes]) -> None:
         self.seen += [f"sent {data.decode()}" for data in run]
 
+    def send_train(self, _link: LinkId, _address: Address, train: bytes, segment: int) -> None:
+        self.seen.append(f"train {train.decode()} by {segment}")
+
     def send_urgent(self, link: LinkId, address: Address, data: bytes) -> None:
         self.seen.append(f"urgent {data.decode()}")
 
@@ -75,6 +78,15 @@ async def test_single_datagrams_are_not_sent_in_trains() -> None:
     world.driver.pump()
     world.driver.close()
     assert runs == [[b"a", b"b", b"a", b"b"], [b"c"], [b"d"]]
+
+
+async def test_a_train_keeps_its_place() -> None:
+    """A token must neither overtake the train before it, nor wait for the one after it."""
+    world = World()
+    world.core.out = [Transmit(0, TO, [b"a"]), Transmit(0, TO, [b"bbc"], segment=2), Transmit(0, TO, [b"d"])]
+    world.driver.pump()
+    world.driver.close()
+    assert world.seen == ["sent a", "train bbc by 2", "sent d"]
 
 
 async def test_the_calls_of_a_batch_are_pumped_together() -> None:

@@ -14,6 +14,7 @@ from transport.io.outqueue import DATA_BYTES, URGENT_MAX, OutQueue
 from transport.io.sockopts import SocketTrouble, open_socket, set_gro, supports_gso
 from transport.io.udp import Datagram, UdpSockets
 from transport.link.events import Address
+from transport.link.trains import cut_train
 from transport.security.sealed_trains import HEAD
 from transport.security.sender_keys import SenderKey
 
@@ -111,11 +112,22 @@ def test_a_sealed_train_that_arrives_in_one_call_is_joined(world: World) -> None
     if not (kernel_supports(supports_gso) and kernel_supports(lambda sock: set_gro(sock, True))):
         pytest.skip("the kernel does not carry trains")
     a, b = world.open_end("127.99.0.1"), world.open_end("127.99.0.2")
-    train = SenderKey(1, bytes(32), 0.0).seal_train(bytes(5000), 1400)
-    a.sockets.send(0, b.addresses[0], train)
+    sealed = SenderKey(1, bytes(32), 0.0).seal_train(bytes(5000), 1400)
+    train = cut_train(sealed, HEAD + 1400)
+    a.sockets.send_train(0, b.addresses[0], sealed, HEAD + 1400)
     world.until(lambda: bool(b.received))
     assert [data[HEAD:] for data in b.data] == [b"".join(data[HEAD:] for data in train)]
-    assert b.sockets.stats.datagrams == len(train)
+    assert b.sockets.stats.datagrams == a.sockets.send_queues()[0].stats.datagrams == len(train)
+
+
+@pytest.mark.parametrize("gso, count", [(False, 4), (True, 100)], ids=["no GSO", "too long"])
+def test_a_train_that_the_kernel_cannot_take_is_cut(world: World, gso: bool, count: int) -> None:
+    """Its datagrams arrive all the same."""
+    a, b = world.open_end("127.99.0.1", gso=gso), world.open_end("127.99.0.2")
+    sent = [bytes([number]) * 1000 for number in range(count)]
+    a.sockets.send_train(0, b.addresses[0], b"".join(sent), 1000)
+    world.until(lambda: len(b.received) >= count)
+    assert b.data == sent
 
 
 def test_all_sockets_are_read_before_the_core_sees_anything(world: World) -> None:

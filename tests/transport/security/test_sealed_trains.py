@@ -8,6 +8,7 @@ from dataclasses import asdict
 import pytest
 
 from tests.transport.security.world import World, address
+from transport.link.trains import cut_train
 from transport.security.sealed_trains import HEAD, MAX_BYTES, MAX_INCOMPLETE, TrainJoiner, piece_size
 
 PAYLOAD = 1472
@@ -22,7 +23,8 @@ def world() -> World:
 
 
 def seal(world: World, frame: bytes = FRAME) -> list[bytes]:
-    return world.nodes[1].seal_train(frame, piece_size(len(frame), PAYLOAD), world.now)
+    size = piece_size(len(frame), PAYLOAD)
+    return cut_train(world.nodes[1].seal_train(frame, size, world.now), HEAD + size)
 
 
 def opened(world: World, datagrams: list[bytes]) -> list[bytes]:
