@@ -17,6 +17,7 @@ ALL, OWN, LAST = "in all daemons", "in the sender", "in the last of three"
 """The places where a delivery is measured."""
 _TOKEN = "bare token round three nodes, 64 B", LAST
 _ROUND_TRIP = "UDP round trip, 64 B, loopback", ""
+SEALED = "only encrypt, send twice, and decrypt twice"
 _SYNC = "append 1 kB and fdatasync", ""
 
 
@@ -117,7 +118,7 @@ def _libcpg(size: str) -> list[Budget]:
 
 def _throughput(size: str, limit: float) -> Budget:
     what = FigureKey("throughput", size, "delivered", "value", "messages/s")
-    return Budget(f"throughput {size}", what, limit, "corosync")
+    return Budget(f"throughput {size}", what, limit, "corosync", (SEALED, size))
 
 
 def _store(case: str) -> list[Budget]:

@@ -9,11 +9,14 @@ import tempfile
 import time
 from pathlib import Path
 
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
 _ROUND_TRIPS = 5000
 _WARM_UP = 500
 _SYNCS = 300
 _MESSAGE = 64  # bytes
 _WRITE = 1024  # bytes
+_TRAIN, _TRAINS = 61_000, 2000  # bytes, and how many are sent
 
 
 def udp_round_trip() -> list[int]:
@@ -45,6 +48,25 @@ def _echo(sock: socket.socket) -> None:
     while True:
         data, source = sock.recvfrom(2048)
         sock.sendto(data, source)
+
+
+def sealed_bytes_per_second() -> float:
+    """Return the most bytes per second that three nodes could multicast if they shared this machine's processors.
+
+    Counts only the work that no protocol can avoid: one encryption, and for each of two receivers the kernel's work on
+    loopback and one decryption. Each call handles a whole train of datagrams, and all data stays in the caches.
+    """
+    cipher, nonce, frame = AESGCM(bytes(32)), bytes(12), bytes(_TRAIN)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.bind(("127.0.0.1", 0))
+        sock.connect(sock.getsockname())
+        began = time.thread_time()
+        for _ in range(_TRAINS):
+            sealed = cipher.encrypt(nonce, frame, None)
+            for _ in range(2):
+                sock.send(sealed)
+                cipher.decrypt(nonce, sock.recv(len(sealed)), None)
+        return min(3, os.cpu_count() or 1) * _TRAINS * _TRAIN / (time.thread_time() - began)
 
 
 def synced_write(directory: Path) -> list[int]:

@@ -15,6 +15,7 @@ from bench.mount import mounts
 from bench.peers import compiled, token
 from bench.place import Unusable
 from bench.report import Report
+from bench.suites import throughput
 from bench.summary import Row
 from native.product import COPIES
 
@@ -27,7 +28,7 @@ def run(options: Options) -> list[str]:
     left_out = _left_out(options)
     suites = [name for name in options.suites if name not in left_out]
     if options.compiled and COPIES.find_or_create() is None:
-        raise Unusable("--compiled: clusterd could not be compiled, see above")
+        raise Unusable("clusterd could not be compiled, see above; `make bench INTERPRETED=1` needs no compiler")
     old = results.read(options.compare) if options.compare else None  # fail before an hour of work, not after it
     places.remove_stale(options.directory)
     report, path = _open(options, suites)
@@ -136,11 +137,14 @@ def _introduce(options: Options, report: Report, left_out: dict[str, str]) -> No
     found = contest.Figures(report, "floors")
     found.times("UDP round trip, 64 B, loopback", "floor", "", 1, floors.udp_round_trip())
     found.times("append 1 kB and fdatasync", "floor", "", 1, floors.synced_write(options.directory))
+    sealed = floors.sealed_bytes_per_second()
+    for case, (size, _) in throughput.SIZES.items():
+        found.value(budgets.SEALED, "floor", case, "messages/s", 1, sealed / size)
     if reason := compiled.missing():
         report.line(f"the bare token is skipped: {reason}")
     else:
         token.record_floors(found, options.directory)
-    found.print_table("The floor of this machine, us", "")
+    found.print_table("The floor of this machine", "")
 
 
 def _page(path: Path) -> None:

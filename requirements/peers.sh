@@ -17,6 +17,7 @@ need libcpg-dev test -e /usr/include/corosync/cpg.h
 need libquorum-dev test -e /usr/include/corosync/quorum.h
 need gcc command -v cc
 need libc6-dev test -e /usr/include/stdio.h # gcc only recommends it
+need python3-dev python3 -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")'
 need iproute2 command -v ip
 need nftables command -v nft
 if [ -z "$missing" ]; then
