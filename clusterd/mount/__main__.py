@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import grp
 import os
 import signal
 import sys
+import time
 from functools import partial
 from pathlib import Path
 
@@ -26,7 +28,7 @@ from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting
 from clusterd.mount.callers import Callers
 from clusterd.mount.daemon_client import DaemonClient
-from clusterd.mount.events import Fetch, KernelChange, Notice
+from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Timer
 from clusterd.mount.filesystem import FileSystem
 from clusterd.mount.fuse.replies import Notification
 from clusterd.mount.fuse.requests import Request
@@ -42,6 +44,8 @@ START_PATIENCE = 50.0
 
 A node that boots alone may have to wait for the others. After 60 seconds, systemd would restart this process.
 """
+SAVE_PATIENCE = 3.0
+"""Seconds to wait for the store to save the drafts before exiting."""
 MODES_PER_TURN = 200
 """The maximum number of changed file modes to report to the kernel before serving other requests."""
 
@@ -84,7 +88,7 @@ class Mount:
         place: Path = self._options.mount
         name = self._options.group or (proxmox.GROUP if place == DEFAULT_MOUNT and proxmox.is_installed() else None)
         group = None if name is None else _gid(name, self._log)
-        self._system = FileSystem(os.geteuid(), group, Callers(place.resolve()))
+        self._system = FileSystem(os.geteuid(), group, Callers(place.resolve()), time.time_ns)
         self._session = DaemonClient(self._options.socket, self._system, self._pump, self._log)
         self._kernel: KernelConnection | None = None
         following = loop.create_task(self._session.follow())
@@ -99,9 +103,22 @@ class Mount:
             self._notify.ready(f"mounted at {place}")
             await self._stopping.wait()
             self._notify.stopping("unmounting")
-            await loop.run_in_executor(None, mounting.unmount, place)
-            self._kernel.close()
+            try:
+                await loop.run_in_executor(None, mounting.unmount, place)
+                self._kernel.close()
+            finally:
+                await self._save_drafts()
         following.cancel()
+
+    async def _save_drafts(self) -> None:
+        """Save the temporary files that exist only in this process, and log those that are lost."""
+        tried = asyncio.Event()
+        self._system.save_drafts(tried.set)
+        self._pump()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(tried.wait(), SAVE_PATIENCE)
+        for path in self._system.draft_paths():
+            self._log.warning(f"{path}: temporary file may be lost: the cluster did not save it before the unmount")
 
     def _on_follow_ended(self, task: asyncio.Task[None]) -> None:
         """Exit if the connection task has failed, because files would no longer be updated."""
@@ -137,6 +154,10 @@ class Mount:
                 self._session.change(output)
             elif isinstance(output, Fetch):
                 self._session.fetch(output)
+            elif isinstance(output, Timer):
+                asyncio.get_running_loop().call_later(output.seconds, self._on_timer)
+            elif isinstance(output, LogLine):
+                self._log.warning(output.text)
             elif kernel is None:
                 continue  # nothing is mounted yet
             elif isinstance(output, Notice):
@@ -151,6 +172,10 @@ class Mount:
             if kernel is not None:
                 kernel.notify(notification)
         asyncio.get_running_loop().call_soon(self._pump)
+
+    def _on_timer(self) -> None:
+        self._system.on_timer()
+        self._pump()
 
     def _on_notified(self, token: int) -> None:
         self._system.on_notified(token)

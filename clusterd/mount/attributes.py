@@ -88,7 +88,7 @@ def _resize(core: Core, request: Request, node: Inode, body: requests.SetAttribu
         core.reply_error(request, errno.EFBIG)
     else:
         part = {"op": "write", "path": node.path, "offset": size, "data": b"", "truncate": True}
-        core.change([part], {}, lambda result: _reply_after_change(core, request, node, result))
+        core.change(part, lambda result: _reply_after_change(core, request, node, result))
 
 
 def _set_time(core: Core, request: Request, node: Inode, body: requests.SetAttributes) -> None:
@@ -104,7 +104,7 @@ def _set_time(core: Core, request: Request, node: Inode, body: requests.SetAttri
         core.reply_error(request, errno.EROFS)
     else:
         part = {"op": "touch", "path": node.path, "mtime": mtime}
-        core.change([part], {}, lambda result: _reply_after_change(core, request, node, result))
+        core.change(part, lambda result: _reply_after_change(core, request, node, result))
 
 
 def _reply_after_change(core: Core, request: Request, node: Inode, result: Result) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from functools import partial
 
 from cfs.tree.guests import parse_guest_path
 from clusterd.mount.context import FOREVER, NAME_VALID, Core, Handler
@@ -14,6 +15,7 @@ from clusterd.mount.fuse.requests import Request
 from clusterd.mount.handles import Result
 from clusterd.mount.mirror import File
 from clusterd.mount.nodes import Inode
+from clusterd.mount.temporary_names import is_temporary
 
 _WRITING = os.O_WRONLY | os.O_RDWR | os.O_TRUNC
 _KEEP_SIZE = 1  # fallocate(2)
@@ -60,7 +62,8 @@ def _create(core: Core, request: Request, body: requests.Create) -> None:
     With O_TRUNC, the file is normally not stored until it is closed, so other nodes never see it empty. A file is
     created in the store immediately in three cases: with O_EXCL, because the cluster must decide whether the file
     already exists; without O_TRUNC, because data written by several programs must be merged; and for a guest's
-    configuration, because the cluster must check that the guest's number is not in use.
+    configuration, because the cluster must check that the guest's number is not in use. A temporary file becomes a
+    draft instead (drafts.py).
     """
     path = core.resolve_name(request, body.name, making=True)
     if path is None:
@@ -75,11 +78,20 @@ def _create(core: Core, request: Request, body: requests.Create) -> None:
     whole = body.flags & os.O_TRUNC and body.flags & os.O_ACCMODE != os.O_RDONLY
     if not _depth_allowed(core, path):
         core.reply_error(request, errno.ENAMETOOLONG)
+    elif _may_be_draft(core, request, path, body) and core.drafts.create(path):
+        _on_made(core, request, path, body, core.mirror.revision)
     elif not whole or body.flags & os.O_EXCL or parse_guest_path(path) is not None:
         part = {"op": "put", "path": path, "data": b"", "revision": 0}
-        core.change([part], {}, lambda result: _on_made(core, request, path, body, result))
+        core.change(part, lambda result: _on_made(core, request, path, body, result))
     else:
         _open_created(core, request, core.nodes.add_pending(File(path, False, 0, 0, 0, 0, b"")), body)
+
+
+def _may_be_draft(core: Core, request: Request, path: str, body: requests.Create) -> bool:
+    name = path.rpartition("/")[2]
+    if not is_temporary(name, body.flags, body.mode, lambda: core.caller.process_of(request.pid)):
+        return False
+    return not any(path.startswith(f"{moving}/") for moving in core.renames)
 
 
 def _depth_allowed(core: Core, path: str) -> bool:
@@ -164,11 +176,19 @@ def _flush(core: Core, request: Request, body: requests.Flush) -> None:
 
 
 def _fsync(core: Core, request: Request, body: requests.Fsync) -> None:
-    handle = None if body.directory else core.handles.get(body.handle)
-    if handle is None:
-        core.reply_done(request, 0)  # directory changes are already durable when their calls return
+    """Make a file durable, or the drafts in a directory. Other changes of a directory are durable already."""
+    done = partial(core.reply_done, request)
+    if body.directory and (node := core.nodes.get(request.node)) is not None:
+        core.drafts.save(lambda file: file.path.rpartition("/")[0] == node.path, done)
+    elif body.directory or (handle := core.handles.get(body.handle)) is None:
+        done(0)
     else:
-        core.handles.sync(handle, lambda problem: core.reply_done(request, problem))
+        core.handles.sync(
+            handle,
+            lambda problem: (
+                done(problem) if problem else core.drafts.save(lambda file: file.inode == handle.inode, done)
+            ),
+        )
 
 
 def _release(core: Core, request: Request, body: requests.Release) -> None:

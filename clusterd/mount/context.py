@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import errno
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 from cfs.limits import NAME_BYTES
+from clusterd.mount.drafts import Changed, Drafts
 from clusterd.mount.events import Failure, Fetch, KernelChange, Output
 from clusterd.mount.fuse import replies
 from clusterd.mount.fuse.replies import Attributes
@@ -52,6 +53,8 @@ class Listing:
 class Core:
     """A container for the mirror of the tree, the kernel's nodes, the open files and the output queue.
 
+    clock:         returns the time in nanoseconds since 1970.
+    show:          passes a changed entry of the mirror on to the kernel, and calls back once programs see it.
     out:           replies, notifications, and requests to the daemon.
     changes:       token -> (callback, tree revision when requested, True if all required paths existed then).
     fetches:       token -> callback that receives the text of a special file.
@@ -61,7 +64,17 @@ class Core:
     late_releases: path -> revision, for locks that could not be released while the tree was read-only.
     """
 
-    def __init__(self, owner: int, group: int | None, caller: Caller) -> None:
+    def __init__(
+        self,
+        owner: int,
+        group: int | None,
+        caller: Caller,
+        clock: Callable[[], int],
+        show: Callable[[str, Callable[[], None]], None],
+    ) -> None:
+        self.caller = caller
+        self.clock = clock
+        self.show = show
         self.mirror = Mirror()
         self.connected = False
         self.ownership = Ownership(owner, group)
@@ -71,6 +84,7 @@ class Core:
         self.nodes = Nodes(root, self._on_retired)
         self.retries = Retries()
         self.handles = Handles(self.nodes, self.mirror, caller, self.retries, self.change)
+        self.drafts = Drafts(self)
         self.out: deque[Output] = deque()
         self.changes: dict[int, tuple[Callable[[Result], None], int, bool]] = {}
         self.fetches: dict[int, Callable[[bytes | None], None]] = {}
@@ -90,15 +104,22 @@ class Core:
         self._last += 1
         return self._last
 
-    def change(self, parts: list[Part], conditions: Mapping[str, int], then: Callable[[Result], None]) -> None:
-        """Request a change from the daemon. Call `then` once the change is durable and visible here, or has failed."""
+    def change(self, part: Part, then: Changed) -> None:
+        """Make a change. Call `then` once it is visible here and, unless it changes a draft, durable; or has failed."""
+        if self.writable:
+            self.drafts.change(part, then)
+        else:
+            then(Failure(errno.EROFS))
+
+    def request(self, parts: list[Part], then: Changed) -> None:
+        """Request changes from the daemon. Call `then` once they are durable and visible here, or have failed."""
         if not self.writable:
             then(Failure(errno.EROFS))
             return
         token = self.new_number()
         found = all(self.mirror.find(path) is not None for part in parts for path in _needed(part))
         self.changes[token] = then, self.mirror.revision, found
-        self.out.append(KernelChange(token, parts, conditions))
+        self.out.append(KernelChange(token, parts))
 
     def fetch(self, name: str, then: Callable[[bytes | None], None]) -> None:
         """Request the text of a special file from the daemon. `then` receives None if the daemon is unreachable."""

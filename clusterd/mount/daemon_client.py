@@ -120,7 +120,7 @@ class DaemonClient:
                         hello = await self._client.connect()
                         hello.discard_log_index()  # the log for which the last id was made may have been replaced
                     ident = await self._client.new_operation_id(left)
-                done = await self._client.transaction(change.parts, change.conditions, timeout=left, operation_id=ident)
+                done = await self._client.transaction(change.parts, timeout=left, operation_id=ident)
                 return done["revision"]
             except OutcomeUnknown as error:
                 if error.spent and not may_be_done:  # the first attempt: refused, because the log was replaced

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from clusterd.mount.fuse.replies import Notification, Reply
 from clusterd.mount.write_buffers import Part
@@ -13,13 +12,11 @@ from clusterd.mount.write_buffers import Part
 class KernelChange:
     """A request to the daemon to apply the changes in `parts` atomically.
 
-    token:      passed to FileSystem.on_changed with the result.
-    conditions: path -> required revision.
+    token: passed to FileSystem.on_changed with the result.
     """
 
     token: int
     parts: list[Part]
-    conditions: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -42,6 +39,20 @@ class Notice:
 
 
 @dataclass(slots=True)
+class Timer:
+    """A request to call FileSystem.on_timer after this many seconds."""
+
+    seconds: float
+
+
+@dataclass(slots=True)
+class LogLine:
+    """A warning for the log."""
+
+    text: str
+
+
+@dataclass(slots=True)
 class Failure:
     """A change that was refused, or whose outcome is unknown.
 
@@ -53,4 +64,4 @@ class Failure:
     current: int | None = None
 
 
-Output = Reply | Notification | Notice | KernelChange | Fetch
+Output = Reply | Notification | Notice | KernelChange | Fetch | Timer | LogLine

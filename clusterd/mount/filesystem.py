@@ -1,8 +1,9 @@
 """Implements the mounted file system without I/O: turns kernel requests and daemon events into replies and changes.
 
 Reads are answered immediately from the mirror (mirror.py). A change is answered once the daemon has made it durable and
-the mirror shows it. While the daemon is unreachable or its store is read-only, all changes and attempts to open a file
-for writing fail with EROFS. docs/mount.md lists the calls and their error numbers.
+the mirror shows it; new temporary files are the exception (drafts.py). While the daemon is unreachable or its store is
+read-only, all changes and attempts to open a file for writing fail with EROFS. docs/mount.md lists the calls and their
+error numbers.
 
 The kernel caches attributes and contents until it is notified of a change, and names for a second (NAME_VALID in
 context.py). It does not cache missing names.
@@ -52,10 +53,11 @@ class FileSystem:
 
     owner, group: the user id and group id of all files (see Ownership).
     caller:       information about the calling processes.
+    clock:        returns the time in nanoseconds since 1970.
     """
 
-    def __init__(self, owner: int, group: int | None, caller: Caller) -> None:
-        self._core = Core(owner, group, caller)
+    def __init__(self, owner: int, group: int | None, caller: Caller, clock: Callable[[], int]) -> None:
+        self._core = Core(owner, group, caller, clock, self._show)
         self._daemon_absent = False
         self._replacing = False  # while the whole tree is being received again
         self._modes: list[int] = []
@@ -122,17 +124,26 @@ class FileSystem:
         core.connected, self._daemon_absent = True, False
         self._apply_renames(changed)
         for path in changed:
-            growing = core.nodes.find_extended(path, mirror.find(path))
-            file = mirror.find(path)
-            if growing is not None and file is not None:
-                self._extend_node(growing, file)
-            else:
-                self._update_node(path)
+            self._on_entry_changed(path)
         self._update_ownership()
         if self._replacing and event["mark"]["history"] != history:
             core.handles.on_tree_replaced()
         self._replacing = False
         self._answer_shown()
+
+    def _show(self, path: str, then: Callable[[], None]) -> None:
+        """Pass a changed draft on to the kernel. Call `then` once programs see the change."""
+        self._on_entry_changed(path)
+        self._waiting.append((self._core.new_number(), 0, then))
+        self._answer_shown()
+
+    def _on_entry_changed(self, path: str) -> None:
+        file = self._core.mirror.find(path)
+        growing = self._core.nodes.find_extended(path, file)
+        if growing is not None and file is not None:
+            self._extend_node(growing, file)
+        else:
+            self._update_node(path)
 
     def _update_node(self, path: str) -> None:
         core = self._core
@@ -218,6 +229,18 @@ class FileSystem:
             self._waiting.append((token, revision, lambda: then(result)))
             self._answer_shown()
 
+    def on_timer(self) -> None:
+        """Continue after the time that a `Timer` has requested."""
+        self._core.drafts.on_timer()
+
+    def save_drafts(self, then: Callable[[], None]) -> None:
+        """Save all drafts before the process exits. Call `then` once the store has accepted or refused each."""
+        self._core.drafts.save(lambda _: True, lambda _: then())
+
+    def draft_paths(self) -> list[str]:
+        """Return the paths of the files that exist only on this node."""
+        return self._core.drafts.paths()
+
     def on_fetched(self, token: int, text: bytes | None) -> None:
         """Pass the text of a special file to the request that is waiting for it.
 
@@ -256,4 +279,4 @@ class FileSystem:
         if core.writable:
             late, core.late_releases = core.late_releases, {}
             for path, revision in late.items():
-                core.change([{"op": "rm", "path": path, "only": "dir", "revision": revision}], {}, lambda _: None)
+                core.change({"op": "rm", "path": path, "only": "dir", "revision": revision}, lambda _: None)

@@ -84,7 +84,7 @@ class Handle:
 class Handles:
     """Manages all open files.
 
-    change: makes changes if the conditions are met, and calls back with the result once the mirror shows them.
+    change: makes a change, and calls back with the result once the mirror shows it.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Handles:
         mirror: Mirror,
         caller: Caller,
         retries: Retries,
-        change: Callable[[list[Part], dict[str, int], Callable[[Result], None]], None],
+        change: Callable[[Part, Callable[[Result], None]], None],
     ) -> None:
         self._nodes = nodes
         self._mirror = mirror
@@ -368,6 +368,9 @@ class Handles:
         """Commit the buffer as one operation, applied to the latest content if another program has changed the file."""
         buffer = handle.buffer
         assert buffer is not None
+        if handle.failed:  # while an earlier attempt was waiting
+            self._finish_commit(handle, then, handle.failed)
+            return
         handle.committing = True
         path = self._target_path(handle)
         if path is None or self._mirror.find(path.rpartition("/")[0]) is None:
@@ -382,7 +385,7 @@ class Handles:
         if handle.inode and part["op"] == "put":  # a removed or renamed file must not reappear
             part = {**part, "revision": revision}
         seen = file is not None or part["op"] == "put"  # False: repeating the change would fail in the same way
-        self._change([part], {}, lambda result: self._on_result(handle, then, result, seen))
+        self._change(part, lambda result: self._on_result(handle, then, result, seen))
 
     def on_tree_replaced(self) -> None:
         """Fail further writes to files whose identity is uncertain because the whole tree has been replaced.
@@ -392,6 +395,18 @@ class Handles:
         """
         for handle in self._open.values():
             if handle.buffer is not None and handle.inode and self._mirror.path_of(handle.inode) != handle.node.path:
+                handle.failed = errno.EIO
+
+    def renumber(self, before: int, inode: int) -> None:
+        """Continue the open files of a draft with the file that the store has created from it."""
+        for handle in self._open.values():
+            if handle.inode == before:
+                handle.inode = inode
+
+    def fail_writers(self, inode: int) -> None:
+        """Fail further writes to a draft that has ended without a successor in the mirror."""
+        for handle in self._open.values():
+            if handle.buffer is not None and handle.inode == inode:
                 handle.failed = errno.EIO
 
     def _target_path(self, handle: Handle) -> str | None:

@@ -35,7 +35,7 @@ def _listing_of(core: Core, path: str) -> Listing:
     """Return the directory's current entries. All programs share one Listing until the tree changes."""
     pending = tuple(core.nodes.pending(path))
     mark = core.mirror.mark
-    state = (mark and mark["history"], core.mirror.revision, pending)
+    state = (mark and mark["history"], core.mirror.revision, core.mirror.draft_changes, pending)
     known = core.listings.get(path)
     if known is not None and known.state == state:
         return known

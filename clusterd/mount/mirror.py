@@ -40,14 +40,18 @@ class File:
 class Mirror:
     """A copy of the tree.
 
-    mark: the latest mark received, or None before the first one.
-    size: total bytes of all files.
+    mark:          the latest mark received, or None before the first one.
+    size:          total bytes of all files.
+    drafts:        files that exist only on this node so far (drafts.py). They hide entries with the same paths.
+    draft_changes: increases whenever a draft is created, changed or removed.
     """
 
     def __init__(self) -> None:
         self.mark: Mapping[str, Any] | None = None
         self.files: dict[str, File] = {}
         self.size = 0
+        self.drafts: dict[str, File] = {}
+        self.draft_changes = 0
         self._children: dict[str, dict[str, File]] = {"": {}}
         self._paths: dict[int, str] = {}  # inode -> path
         self._replacing = False
@@ -136,9 +140,19 @@ class Mirror:
         if file.directory:
             self._children.setdefault(path, {})
 
+    def put_draft(self, file: File) -> None:
+        self.drafts[file.path], self._paths[file.inode] = file, file.path
+        self.draft_changes += 1
+
+    def remove_draft(self, path: str) -> None:
+        del self._paths[self.drafts.pop(path).inode]
+        self.draft_changes += 1
+
     def find(self, path: str) -> File | None:
         """Return the entry at this path, or None if there is none. The root directory always exists."""
-        return self.files.get(path) if path else File("", True, self.revision, 0, 0, 0, b"")
+        if not path:
+            return File("", True, self.revision, 0, 0, 0, b"")
+        return self.drafts.get(path) or self.files.get(path)
 
     def path_of(self, inode: int) -> str | None:
         """Return the current path of a file, even if it has been renamed, or None if it has been removed."""
@@ -146,7 +160,9 @@ class Mirror:
 
     def entries_in(self, path: str) -> Mapping[str, File]:
         """Return the entries of a directory by name, in no particular order."""
-        return self._children.get(path, {})
+        entries = self._children.get(path, {})
+        drafts = {at.rpartition("/")[2]: file for at, file in self.drafts.items() if at.rpartition("/")[0] == path}
+        return entries | drafts if drafts else entries
 
     def is_empty(self, path: str) -> bool:
         return not self._children.get(path)

@@ -73,7 +73,7 @@ def _make(core: Core, request: Request, name: bytes, part: Part) -> None:
     if core.nodes.at_path(path) is not None:
         core.reply_error(request, errno.EEXIST)
     else:
-        core.change([{**part, "path": path}], {}, made)
+        core.change({**part, "path": path}, made)
 
 
 def _unlink(core: Core, request: Request, body: requests.Unlink) -> None:
@@ -100,7 +100,7 @@ def _unlink_committed(core: Core, request: Request, path: str) -> None:
             core.nodes.mark_removed(node)
         core.reply_when_changed(request)(result)
 
-    core.change([{"op": "rm", "path": path, "only": "file"}], {}, removed)
+    core.change({"op": "rm", "path": path, "only": "file"}, removed)
 
 
 def _remove_directory(core: Core, request: Request, body: requests.RemoveDirectory) -> None:
@@ -119,7 +119,7 @@ def _remove_directory(core: Core, request: Request, body: requests.RemoveDirecto
     if found is not None and any(core.nodes.pending(found)):
         core.reply_error(request, errno.ENOTEMPTY)
     elif found is not None:
-        core.change([{"op": "rm", "path": found, "only": "dir"}], {}, core.reply_when_changed(request))
+        core.change({"op": "rm", "path": found, "only": "dir"}, core.reply_when_changed(request))
 
 
 def _rename(core: Core, request: Request, body: requests.Rename) -> None:
@@ -174,7 +174,7 @@ def _rename_committed(core: Core, request: Request, path: str, to: str, body: re
                 core.nodes.retire(over)
         core.reply_when_changed(request)(result)
 
-    core.change([part], {}, moved)
+    core.change(part, moved)
 
 
 HANDLERS: dict[type, Handler] = {

@@ -171,6 +171,17 @@ class Nodes:
         node.path = path
         self._by_path[path] = node
 
+    def move_file(self, path: str, to: str) -> None:
+        """Change the path of a file's node, if the kernel has one (see `move`)."""
+        if (node := self._by_path.get(path)) is not None:
+            self.move(node, to)
+
+    def renumber(self, path: str, before: int, inode: int) -> None:
+        """Give the nodes of a draft the identity of the file that the store has created from it."""
+        for node in (self._by_path.get(path), *self._retired):
+            if node is not None and node.file.inode == before:
+                node.file = replace(node.file, inode=inode)
+
     def mark_saved(self, node: Inode, data: bytes) -> None:
         """Show `data` as the content of a new file that is already in the store but not in the mirror yet."""
         node.pending, node.file = False, replace(node.file, data=data)

@@ -84,6 +84,9 @@ class Connection:
                 system.on_tree_event(event)
             self.vfs.pump()
 
+    def start_timer(self, seconds: float) -> None:
+        self._clock.after(seconds, lambda: None if self.ended else self.vfs.on_timer())
+
     def fetch(self, fetch: Fetch) -> None:
         self._clock.after(self._delay(), self._on_fetched, fetch)
 

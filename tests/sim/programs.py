@@ -209,12 +209,17 @@ class Program:
         self._versions += 1
         name, version = self._random.choice(FILES), Version(self.number, self._versions)
         data, path, new = version.content(self._random.choice(SIZES)), f"{ROOT}/{name}", f"{ROOT}/.{self.number}"
-        over = self._random.random() < 0.5
+        way = self._random.random()
+        over, flags = way < 0.5, os.O_TRUNC
+        if way > 0.7:  # a draft; programs on other nodes use other names, because their numbers differ
+            new, flags = f"{path}.{self._versions}.tmp.{self.number}", os.O_EXCL
         if not over:
-            made = yield lambda vfs: vfs.save(self.number, new, data)
+            made = yield lambda vfs: vfs.save(self.number, new, data, flags)
             if self._classify("create", made, errno.ENOENT) != "ok":
                 yield from self._create_directory(made)
                 return
+        if way > 0.9:
+            yield (way - 0.9) * 3  # the draft may be saved before the rename, or during it
         start = self._clock.now
         if over:
             done = yield lambda vfs: vfs.save(self.number, path, data)

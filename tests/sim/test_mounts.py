@@ -52,6 +52,6 @@ def test_a_change_without_a_possible_answer_ends_at_once() -> None:
     answers: list[object] = []
     mount._finish_change = lambda change, result: answers.append(result)  # type: ignore[method-assign]
     mount.check_daemon()
-    mount.change(KernelChange(1, [{"op": "put", "path": "file", "data": b"text"}], {}))
+    mount.change(KernelChange(1, [{"op": "put", "path": "file", "data": b"text"}]))
     clock.run(1.0)
     assert answers == [Failure(errno.ETIMEDOUT)]

@@ -25,7 +25,7 @@ from transport.errors import NoQuorum
 
 def operation_of(change: KernelChange, ident: bytes) -> Operation:
     """Return the operation that the daemon creates from a change (`Files.transaction`)."""
-    return transaction([Part.model_validate(part) for part in change.parts], list(change.conditions.items()), ident)
+    return transaction([Part.model_validate(part) for part in change.parts], [], ident)
 
 
 def answer_of(operation: Operation, result: Result) -> int | Failure:
@@ -70,6 +70,7 @@ class Mount(Vfs):
     held:    changes that wait for `answer`, or None if each is answered at once.
     away:    the daemon is unreachable.
     behind:  this node receives no changes to the tree.
+    timers:  number of timers that wait for `wait`.
     name:    the node's name in the configuration.
     group:   the group that the configuration names, or None.
     notices: notifications on their way to the kernel and their confirmations, or None if they arrive at once.
@@ -82,6 +83,7 @@ class Mount(Vfs):
         self.held: list[KernelChange] | None = None
         self.notices: list[Callable[[], None]] | None = None
         self.away = self.behind = False
+        self.timers = 0
         self.name = f"n{node}"
         self.group: int | None = None
 
@@ -123,6 +125,16 @@ class Mount(Vfs):
         if not first:
             self.system.on_changed(change.token, result)
             self.pump()
+
+    def start_timer(self, seconds: float) -> None:
+        self.timers += 1
+
+    def wait(self, intervals: int = 2) -> None:
+        """Let the timer expire this many times, or until the mount no longer starts it."""
+        for _ in range(intervals):
+            if self.timers:
+                self.timers -= 1
+                self.on_timer()
 
     def fetch(self, fetch: Fetch) -> None:
         self.system.on_fetched(fetch.token, f"{fetch.name} of {self.node}\n".encode())

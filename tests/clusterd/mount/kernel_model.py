@@ -10,13 +10,15 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
-from clusterd.mount.events import Fetch, KernelChange, Notice, Output
+from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Output, Timer
 from clusterd.mount.filesystem import FileSystem
 from clusterd.mount.fuse import requests
 from clusterd.mount.fuse.replies import Notification, Opened
 
 ROOT = 1
 PAGE = 4096
+NOW = 500
+"""The time on the mount's clock, in nanoseconds since 1970."""
 _HEAD = struct.Struct("=IiQ")
 ENTRY = struct.Struct("=QQQQII")
 ATTRIBUTES = struct.Struct("=QQQqqqIIIIIIIIII")
@@ -32,6 +34,7 @@ class Daemon(Protocol):
 
     def change(self, change: KernelChange) -> None: ...
     def fetch(self, fetch: Fetch) -> None: ...
+    def start_timer(self, seconds: float) -> None: ...
 
 
 @dataclass(slots=True)
@@ -99,7 +102,8 @@ class KernelModel:
     """A simulated kernel. `later` delays notifications to it, but keeps those of one kind in order."""
 
     def __init__(self, daemon: Daemon, later: Callable[[Callable[[], None]], None] = lambda tell: tell()) -> None:
-        self.system = FileSystem(0, None, self)
+        self.system = FileSystem(0, None, self, lambda: NOW)
+        self.log: list[str] = []
         self.counts: Counter[str] = Counter()  # requests by name
         self._daemon = daemon
         self._later = later
@@ -170,6 +174,10 @@ class KernelModel:
         finally:
             self._pumping = False
 
+    def on_timer(self) -> None:
+        self.system.on_timer()
+        self.pump()
+
     def _go_on(self, thread: _Thread, answer: object) -> None:
         try:
             step = thread.steps.throw(answer) if isinstance(answer, OSError) else thread.steps.send(answer)
@@ -191,6 +199,10 @@ class KernelModel:
             self._daemon.change(output)
         elif isinstance(output, Fetch):
             self._daemon.fetch(output)
+        elif isinstance(output, Timer):
+            self._daemon.start_timer(output.seconds)
+        elif isinstance(output, LogLine):
+            self.log.append(output.text)
         elif isinstance(output, Notice):
             token = output.token
             self._notify(output.notification, lambda: self.system.on_notified(token))

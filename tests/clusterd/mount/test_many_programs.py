@@ -44,6 +44,9 @@ class Slow(Mount):
         else:
             super().answer(change, first)
 
+    def start_timer(self, seconds: float) -> None:
+        self.clock.after(seconds, lambda: self.on_timer() if self in self.store.mounts else None)
+
     def _later_told(self, tell: Callable[[], None]) -> None:
         self.said = max(self.said, self.clock.now + 0.01 * self.random.random())
         self.clock.at(self.said, tell)

@@ -69,7 +69,7 @@ def test_a_daemon_that_comes_back_is_found_soon(store: Store, monkeypatch: pytes
         pauses.append(seconds)
 
     async def some_time() -> None:
-        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount()), lambda: None, log)
+        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount(), int), lambda: None, log)
         session._client = Client()  # type: ignore[assignment]
         with pytest.raises(asyncio.CancelledError):
             await session.follow()
@@ -128,10 +128,10 @@ def test_change_outlasts_a_short_loss_of_quorum(refusals: int, result: object, s
             return {"revision": 77}
 
     async def outcome() -> object:
-        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount()), lambda: None, ListLog())
+        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount(), int), lambda: None, ListLog())
         session._client = Client()  # type: ignore[assignment]
         async with asyncio.timeout(3):
-            return await session._outcome(KernelChange(1, [], {}))
+            return await session._outcome(KernelChange(1, []))
 
     assert asyncio.run(outcome()) == result
 
@@ -162,9 +162,9 @@ def test_change_with_an_id_of_an_old_history(before: Exception | None, result: o
             return {"revision": 77}
 
     async def outcome() -> object:
-        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount()), lambda: None, ListLog())
+        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount(), int), lambda: None, ListLog())
         session._client = Client()  # type: ignore[assignment]
         async with asyncio.timeout(3):
-            return await session._outcome(KernelChange(1, [], {}))
+            return await session._outcome(KernelChange(1, []))
 
     assert asyncio.run(outcome()) == result

@@ -145,7 +145,7 @@ class Vfs(KernelModel):
         return (yield from self._again(call))
 
     def _create(self, pid: int, path: str, flags: int, directory: int, name: str) -> Call[File]:
-        data = yield Ask(directory, requests.Create(name.encode(), flags, 0o100640))
+        data = yield Ask(directory, requests.Create(name.encode(), flags, 0o100600))
         inode = self._entry(directory, name, data)
         inode.open += 1
         return self._opened(pid, path, flags, inode, data[ENTRY.size + ATTRIBUTES.size :])
@@ -340,6 +340,11 @@ class Vfs(KernelModel):
             return (yield from self.read(file))
         finally:
             yield from self.close(pid, file)
+
+    def sync_directory(self, path: str) -> Call[None]:
+        inode, handle = yield from self.opendir(path)
+        yield Ask(inode.node, requests.Fsync(handle, True))
+        self.send(inode.node, requests.ReleaseDirectory(handle))
 
     def save(self, pid: int, path: str, data: bytes, flags: int = os.O_TRUNC) -> Call[None]:
         """Open, write and close a file, as `echo > file` does, or `echo >> file` with O_APPEND."""

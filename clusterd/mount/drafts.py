@@ -1,0 +1,289 @@
+"""Keeps new temporary files on this node for a moment, so that writing and renaming one is a single durable step.
+
+A *draft* is such a file (temporary_names.py). The mirror shows it like any other file, and changes to it are applied
+here instead of in the store. Its rename becomes one transaction, which creates the file and renames it. A draft that is
+synced, grows large or is not renamed soon is *saved*: it becomes an ordinary file of the store. docs/mount.md,
+"Temporary files", has the guarantees. Invariants between calls:
+    a draft never replaces an entry of the store that has its name; it hides that entry on this node
+    a draft does not change while the store is working on it
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from os import strerror
+from typing import Protocol
+
+from cfs.limits import FILES_LEVEL, KIB
+from cfs.tree.leases import is_lease_path
+from cfs.tree.locks import LOCK_DIRECTORY
+from clusterd.mount.events import Failure, LogLine, Output, Timer
+from clusterd.mount.handles import Handles, Result, Then
+from clusterd.mount.mirror import File, Mirror
+from clusterd.mount.nodes import Nodes
+from clusterd.mount.write_buffers import Part
+
+SAVE_INTERVAL = 0.1
+"""Seconds between two checks. A draft is saved at the second check after its creation."""
+MAX_BYTES = 128 * KIB
+"""The maximum size of a draft. It must fit into one transaction."""
+MAX_DRAFTS = 64
+
+_FIRST_NUMBER = 3 << 61  # inode numbers and revisions of drafts, beyond those of the store and of pending files
+_CONFIGURATION = "corosync.conf"  # the daemon examines a file in the store before it is renamed to this
+_PASSING = (errno.EROFS, errno.ENOSPC, errno.EFBIG)  # refusals after which saving is tried again
+
+Changed = Callable[[Result], None]
+
+
+class Host(Protocol):
+    """The parts of the file system that drafts use (see `Core` in context.py)."""
+
+    mirror: Mirror
+    nodes: Nodes
+    handles: Handles
+    out: deque[Output]
+    clock: Callable[[], int]
+    show: Callable[[str, Callable[[], None]], None]
+
+    def request(self, parts: list[Part], then: Changed) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class _Draft:
+    """The state of a draft. The mirror has its content.
+
+    due:      True if the next check saves it.
+    reported: True if the log says that it could not be saved.
+    waiting:  calls to continue once the store has answered, or None if the store is not working on it.
+    end:      None while it is a draft. Then 0, or the error number if it was lost.
+    """
+
+    path: str
+    due: bool = False
+    reported: bool = False
+    waiting: list[Callable[[], None]] | None = None
+    end: int | None = None
+
+
+class Drafts:
+    """Tracks the drafts of a mount. Every change passes through `change`."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._mirror = host.mirror
+        self._drafts: dict[str, _Draft] = {}
+        self._last = _FIRST_NUMBER
+        self._timer_running = False
+
+    def paths(self) -> list[str]:
+        return list(self._drafts)
+
+    def create(self, path: str) -> bool:
+        """Create an empty draft. Return False if the file must be created in the store instead."""
+        mark = self._mirror.mark
+        if mark is None or mark["level"] < FILES_LEVEL or len(self._drafts) >= MAX_DRAFTS or not self._has_room(0):
+            return False
+        if path.startswith(f"{LOCK_DIRECTORY}/") or is_lease_path(path):
+            return False
+        self._last += 1
+        self._drafts[path] = _Draft(path)
+        self._mirror.put_draft(File(path, False, self._last, self._last, self._host.clock(), mark["node_id"], b""))
+        self._start_timer()
+        return True
+
+    def _has_room(self, size: int) -> bool:
+        """Return True if the store has room for a file of this size, besides all drafts at their largest.
+
+        Near a limit, the store decides, so that `open` and `close` report ENOSPC.
+        """
+        mirror, count = self._mirror, len(self._drafts)
+        assert mirror.mark is not None
+        limits = mirror.mark["limits"]
+        fits = size <= min(MAX_BYTES, limits["file_bytes"]) and len(mirror.files) + count < limits["entries"]
+        return fits and bool(mirror.size + count * MAX_BYTES <= limits["total_bytes"])
+
+    # --- changes -------------------------------------------------------------------------------------------------
+
+    def change(self, part: Part, then: Changed) -> None:
+        """Apply a change to a draft, or request it from the store after saving the drafts that it depends on."""
+        path, to = part["path"], part.get("to")
+        draft = self._drafts.get(path)
+        again = partial(self.change, part, then)
+        if draft is not None and draft.waiting is not None:
+            draft.waiting.append(again)
+        elif not self._is_current(part, draft):
+            file = self._mirror.find(path)
+            then(Failure(errno.ESTALE, file.revision if file is not None else 0))
+        elif (first := self._find_obstacle(path, to)) is not None:
+            self._save(first, lambda problem: then(Failure(problem)) if problem else again())
+        elif draft is None:
+            self._host.request([part], then)
+        elif to is not None and to != _CONFIGURATION:
+            self._rename(draft, part, then, path in self._mirror.files)
+        elif not self._apply(draft, part, then):
+            self._save(draft, lambda problem: then(Failure(problem)) if problem else again())
+
+    def _is_current(self, part: Part, draft: _Draft | None) -> bool:
+        """Return False if the change requires another revision of a draft, or a draft that has ended."""
+        revision = part.get("revision")
+        if revision is None:
+            return True
+        return bool(revision < _FIRST_NUMBER if draft is None else revision == self._file(draft).revision)
+
+    def _find_obstacle(self, path: str, to: str | None) -> _Draft | None:
+        """Return a draft that a change would replace, or that is in a directory that it changes."""
+        for at, draft in self._drafts.items():
+            if at.startswith(f"{path}/") or (to is not None and (at == to or at.startswith(f"{to}/"))):
+                return draft
+        return None
+
+    def _file(self, draft: _Draft) -> File:
+        return self._mirror.drafts[draft.path]
+
+    def _apply(self, draft: _Draft, part: Part, then: Changed) -> bool:
+        """Apply a change as the store would (cfs/tree/apply.py). Return False if only the store can apply it."""
+        file, op = self._file(draft), part["op"]
+        data = part.get("data", file.data)
+        if op == "write":
+            start = len(file.data) if part["offset"] is None else part["offset"]
+            rest = b"" if part.get("truncate") else file.data[start + len(data) :]
+            data = b"".join((file.data[:start].ljust(start, b"\0"), data, rest))
+        if op == "rm":
+            self._end(draft, 0)
+        elif op in ("put", "write", "touch") and self._has_room(len(data)):
+            self._last += 1
+            mtime = part.get("mtime") or self._host.clock()
+            self._mirror.put_draft(replace(file, revision=self._last, mtime=mtime, data=data))
+        else:
+            return False
+        self._host.show(draft.path, lambda: then(self._mirror.revision))
+        return True
+
+    def _rename(self, draft: _Draft, part: Part, then: Changed, taken: bool) -> None:
+        """Create the file in the store and rename it, in one transaction.
+
+        taken: True if another node has a file of the same name. The transaction then uses another one.
+        """
+        file = self._file(draft)
+        above, slash, _ = file.path.rpartition("/")
+        path = f"{above}{slash}.draft.{file.writer}.{file.inode:x}" if taken else file.path
+
+        def answered(result: Result) -> None:
+            if not isinstance(result, Failure):
+                self._host.nodes.move_file(file.path, part["to"])
+                self._on_stored(draft, part["to"], result - 1, partial(then, result))  # the rename has its own revision
+            elif result.current is not None and not taken:
+                self._rename(draft, part, then, True)
+            elif result.errno == errno.ETIMEDOUT:
+                self._lose(draft, result.errno, partial(then, result))
+            else:
+                self._continue(draft, partial(then, result if result.current is None else Failure(errno.EEXIST)))
+
+        draft.waiting = draft.waiting or []
+        self._host.request([_creation(file, path), {**part, "path": path, "mtime": file.mtime}], answered)
+
+    # --- saving --------------------------------------------------------------------------------------------------
+
+    def save(self, wanted: Callable[[File], bool], then: Then) -> None:
+        """Save the wanted drafts at the same time. Call `then` once all have been tried, with the first error or 0."""
+        drafts = [draft for draft in self._drafts.values() if wanted(self._file(draft))]
+        problems: list[int] = []
+
+        def saved(problem: int) -> None:
+            problems.append(problem)
+            if len(problems) > len(drafts):
+                then(next(filter(None, problems), 0))
+
+        for draft in drafts:
+            self._save(draft, saved)
+        saved(0)
+
+    def _save(self, draft: _Draft, then: Then) -> None:
+        if draft.end is not None:
+            then(draft.end)
+        elif draft.waiting is not None:
+            draft.waiting.append(partial(self._save, draft, then))
+        elif draft.path in self._mirror.files:
+            then(errno.EEXIST)
+        else:
+            draft.waiting = []
+            self._host.request([_creation(self._file(draft), draft.path)], partial(self._on_saved, draft, then))
+
+    def _on_saved(self, draft: _Draft, then: Then, result: Result) -> None:
+        if not isinstance(result, Failure):
+            self._on_stored(draft, draft.path, result, partial(then, 0))
+        elif result.current is not None:
+            self._continue(draft, partial(then, errno.EEXIST))
+        elif result.errno in _PASSING:
+            self._continue(draft, partial(then, result.errno))
+        else:
+            self._lose(draft, result.errno, partial(then, result.errno))
+
+    def _on_stored(self, draft: _Draft, path: str, inode: int, then: Callable[[], None]) -> None:
+        """Replace a draft by the file that the store has created from it. Programs that have it open continue."""
+        before = self._file(draft).inode
+        self._end(draft, 0)
+        self._host.nodes.renumber(path, before, inode)
+        if self._mirror.revision >= inode:
+            self._host.handles.renumber(before, inode)
+            self._host.show(path, partial(self._continue, draft, then))
+        else:  # the daemon is away: the node keeps the content, but further writes could not find the file
+            self._host.handles.fail_writers(before)
+            self._continue(draft, then)
+
+    def _lose(self, draft: _Draft, problem: int, then: Callable[[], None]) -> None:
+        """Drop a draft that the store will never accept, because its directory is gone, or that it may already have."""
+        self._host.handles.fail_writers(self._file(draft).inode)
+        self._end(draft, problem)
+        why = "may be lost: the cluster did not answer" if problem == errno.ETIMEDOUT else f"lost: {strerror(problem)}"
+        self._host.out.append(LogLine(f"{draft.path}: temporary file {why}"))
+        self._host.show(draft.path, partial(self._continue, draft, then))
+
+    def _end(self, draft: _Draft, problem: int) -> None:
+        draft.end = problem
+        del self._drafts[draft.path]
+        self._mirror.remove_draft(draft.path)
+
+    def _continue(self, draft: _Draft, then: Callable[[], None]) -> None:
+        """Answer the call for which the store was working on a draft, then continue the calls that have waited."""
+        waiting, draft.waiting = draft.waiting or [], None
+        for call in (then, *waiting):
+            call()
+
+    def on_timer(self) -> None:
+        """Save the drafts that have not been renamed in time, and retry those that the store has refused."""
+        self._timer_running = False
+        for draft in list(self._drafts.values()):
+            if draft.due and draft.waiting is None and self._is_worth_trying(draft):
+                self._save(draft, partial(self._report, draft))
+            draft.due = True
+        self._start_timer()
+
+    def _is_worth_trying(self, draft: _Draft) -> bool:
+        """Return False if a refused draft would be refused again for lack of space. Each refusal is a log record."""
+        mirror = self._mirror
+        assert mirror.mark is not None
+        limits, size = mirror.mark["limits"], self._file(draft).size
+        fits = size <= min(limits["file_bytes"], limits["total_bytes"] - mirror.size)
+        return not draft.reported or (fits and len(mirror.files) < limits["entries"])
+
+    def _report(self, draft: _Draft, problem: int) -> None:
+        if problem and draft.end is None and not draft.reported:
+            draft.reported = True
+            text = f"{draft.path}: temporary file exists only on this node until it can be saved"
+            self._host.out.append(LogLine(f"{text}: {strerror(problem)}"))
+
+    def _start_timer(self) -> None:
+        if self._drafts and not self._timer_running:
+            self._timer_running = True
+            self._host.out.append(Timer(SAVE_INTERVAL))
+
+
+def _creation(file: File, path: str) -> Part:
+    """Return the change that creates a draft in the store, unless the name is taken."""
+    return {"op": "put", "path": path, "data": file.data, "revision": 0, "mtime": file.mtime}

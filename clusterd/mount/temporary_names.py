@@ -1,0 +1,41 @@
+"""Recognizes the files that programs create only to rename them over another file.
+
+Such a file may stay on this node for a moment (drafts.py), so the cluster does not decide its O_EXCL. That is harmless
+only if the program has chosen the name to be unique. Names on which programs could agree, such as `NAME.lock`,
+`NAME.new` or `NAME.tmp`, are never temporary. A temporary file that is not recognized is only slower.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+
+_WITH_PROCESS = re.compile(r".+\.(?:tmp\.([0-9]+)|([0-9]+)\.tmp)")
+_TEMPLATE = re.compile(
+    r"""sed([A-Za-z0-9]{6})                        # sed -i
+      | \..+\.([A-Za-z0-9]{6})                     # rsync
+      | (?:.+\.)?tmp\.([A-Za-z0-9]{6,10})          # mktemp
+      | tmp([a-z0-9_]{8})                          # Python's tempfile
+    """,
+    re.VERBOSE,
+)
+_RUN = re.compile(r"[a-z]+|[A-Z]+|[0-9]+")
+_RANDOM_RUNS = 3  # a word has fewer, even with a capital letter or a number
+_LOCK = re.compile("lo?ck", re.IGNORECASE)
+_MKSTEMP_MODE = 0o600
+
+
+def is_temporary(name: str, flags: int, mode: int, process: Callable[[], int]) -> bool:
+    """Return True if open(2) creates a file whose name contains the caller's process id, or comes from mkstemp(3).
+
+    process: returns the caller's process id.
+    """
+    access = flags & os.O_ACCMODE
+    if not flags & os.O_EXCL or flags & os.O_DSYNC or access == os.O_RDONLY or _LOCK.search(name):
+        return False
+    if (found := _WITH_PROCESS.fullmatch(name)) is not None and int(found[1] or found[2]) == process():
+        return True
+    if access != os.O_RDWR or mode & 0o777 != _MKSTEMP_MODE or (found := _TEMPLATE.fullmatch(name)) is None:
+        return False
+    return len(_RUN.findall("".join(found.groups("")))) >= _RANDOM_RUNS
