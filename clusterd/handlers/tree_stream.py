@@ -52,18 +52,20 @@ class TreeStream(Subscription):
 
     def flush(self) -> None:
         self._scheduled = False
-        sent = 0
+        size = 0
+        messages: list[Mapping[str, Any]] = []  # sent together, so that a small step wakes the client once
         while self._open and self._client.writable:
-            if sent >= PIECE:
+            if size >= PIECE:
                 self._schedule()
-                return
+                break
             event = next(self._step, None)
-            if event is None:
-                if not self._start_step():
-                    return
-                continue
-            self._send_event(event)
-            sent += _size(event)
+            if event is not None:
+                messages.append({"sub": self._ident, "event": event})
+                size += _size(event)
+            elif not self._start_step():
+                break
+        if messages:
+            self._client.send(*messages)
 
     def _start_step(self) -> bool:
         """Prepare the next step. Return False if there is nothing new."""
@@ -102,6 +104,8 @@ class TreeStream(Subscription):
 def _size(event: Mapping[str, Any]) -> int:
     if "piece" in event:
         return len(event["piece"])
+    if "gone" in event:
+        return sum(map(len, event["gone"]))
     return sum(_ENTRY_COST + len(row[0]) + len(row[6] or b"") for row in event.get("entries", ()))
 
 

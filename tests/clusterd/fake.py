@@ -48,8 +48,8 @@ class FakeClient:
     def call_soon(self, callback: Callable[[], object]) -> None:
         asyncio.get_running_loop().call_soon(callback)
 
-    def send(self, message: Any) -> None:
-        self.sent.append(message)
+    def send(self, message: Any, *more: Any) -> None:
+        self.sent += (message, *more)
 
     def forget_subscription(self, ident: int) -> None: ...
 

@@ -193,11 +193,12 @@ class Connection(asyncio.Protocol):
     def call_soon(self, callback: Callable[[], object]) -> None:
         (self._server.readers_budget if self._shares_time else self._server.budget).call_soon(callback)
 
-    def send(self, message: Mapping[str, Any]) -> None:
+    def send(self, message: Mapping[str, Any], *more: Mapping[str, Any]) -> None:
         if "event" in message and self._credential and self._act_for(self._credential) is not None:
             self.close()  # a stream ends with the user's session
         if self._open and not self._transport.is_closing():  # asyncio would log a write to a lost connection
-            self._transport.write(frames.pack(message))
+            data = frames.pack(message)
+            self._transport.write(b"".join((data, *map(frames.pack, more))) if more else data)
 
     def forget_subscription(self, ident: int) -> None:
         self._subscriptions.pop(ident, None)

@@ -52,7 +52,9 @@ class Client(Protocol):
         """Call `callback` in the client's next turn, but never before this method returns."""
         ...
 
-    def send(self, message: Mapping[str, Any]) -> None: ...
+    def send(self, message: Mapping[str, Any], *more: Mapping[str, Any]) -> None:
+        """Send a message, or several events with one system call."""
+        ...
 
     def forget_subscription(self, ident: int) -> None:
         """Drop a subscription that the server has ended because the client was too slow to read its events."""

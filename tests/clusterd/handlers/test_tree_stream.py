@@ -20,7 +20,7 @@ from tests.sim.tree_load import KINDS, draw
 
 
 class TreeClient:
-    """A client that reads `room` events and then stops. It also acts as the node, with a single TreeState."""
+    """A client that reads `room` times and then stops. It also acts as the node, with a single TreeState."""
 
     def __init__(self, state: TreeState | None = None, room: int = 1 << 30) -> None:
         self.state = state or TreeState()
@@ -36,9 +36,9 @@ class TreeClient:
     def writable(self) -> bool:
         return self.room > 0
 
-    def send(self, message: Mapping[str, Any]) -> None:
+    def send(self, *messages: Mapping[str, Any]) -> None:
         self.room -= 1
-        self.sent.append(message["event"])
+        self.sent += [message["event"] for message in messages]
 
     def watch_store(self, wake: Callable[[], None]) -> Callable[[], None]:
         self.wake = wake
@@ -110,6 +110,21 @@ def test_steps_report_the_changed_paths() -> None:
         run(client.state, put("h", b"new"))
         assert await read(client, mirror) == {"h"}  # the whole tree was sent again, and one file differs
         assert await read(client, mirror) == set()
+
+    asyncio.run(main())
+
+
+def test_a_small_step_wakes_the_client_once() -> None:
+    """All events of a rename leave with one system call."""
+
+    async def main() -> None:
+        client, mirror = TreeClient(), Mirror()
+        run(client.state, put("a"))
+        TreeStream(client, 1, client, None)
+        await read(client, mirror)
+        run(client.state, mv("a", "b"))
+        client.room = 1
+        assert await read(client, mirror) == {"a", "b"}
 
     asyncio.run(main())
 
@@ -243,7 +258,7 @@ def test_an_incomplete_step_does_not_change_the_copy() -> None:
         run(client.state, put("a", b"old"))
         first = TreeStream(client, 1, client, None)
         await read(client, mirror)
-        run(client.state, put("a", b"new"), put("b"))
+        run(client.state, put("a", b"new"), put("b", bytes(tree_stream.PIECE)))
         client.room = 1
         client.wake()
         await asyncio.sleep(0)
