@@ -30,8 +30,7 @@ from clusterd.mount.callers import Callers
 from clusterd.mount.daemon_client import DaemonClient
 from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Timer
 from clusterd.mount.filesystem import FileSystem
-from clusterd.mount.fuse.replies import Notification
-from clusterd.mount.fuse.requests import Request
+from clusterd.mount.fuse.requests import Create, Request
 from clusterd.mount.kernel_connection import KernelConnection
 from transport.core import Log
 from transport.errors import Refused
@@ -97,8 +96,8 @@ class Mount:
         await self._wait_for_tree()
         if not self._stopping.is_set():
             descriptor = await loop.run_in_executor(None, mounting.mount, place, "clusterd", True)
-            ended, looked_up = self._stopping.set, self._system.kernel_has
-            self._kernel = KernelConnection(loop, descriptor, self._serve, self._log, ended, looked_up)
+            ended, looked_up, idle = self._stopping.set, self._system.kernel_has, self._system.is_idle
+            self._kernel = KernelConnection(loop, descriptor, self._serve, self._log, ended, looked_up, idle)
             self._log.info(f"mounted at {place}")
             self._notify.ready(f"mounted at {place}")
             await self._stopping.wait()
@@ -146,11 +145,16 @@ class Mount:
     def _serve(self, request: Request) -> None:
         self._system.serve(request)
         self._pump()
+        if isinstance(request.body, Create):
+            self._session.prepare()
 
     def _pump(self) -> None:
         kernel = self._kernel
         while (output := self._system.next_output()) is not None:
-            if isinstance(output, KernelChange):
+            if isinstance(output, (bytes, tuple)):  # a reply: by far the most frequent
+                assert kernel is not None
+                kernel.send(output)
+            elif isinstance(output, KernelChange):
                 self._session.change(output)
             elif isinstance(output, Fetch):
                 self._session.fetch(output)
@@ -162,10 +166,8 @@ class Mount:
                 continue  # nothing is mounted yet
             elif isinstance(output, Notice):
                 kernel.notify(output.notification, partial(self._on_notified, output.token))
-            elif isinstance(output, Notification):
-                kernel.notify(output)
             else:
-                kernel.send(output)
+                kernel.notify(output)
         for _ in range(MODES_PER_TURN):
             if (notification := self._system.next_mode_notification()) is None:
                 return

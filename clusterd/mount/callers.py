@@ -5,6 +5,7 @@ Links in /proc are read but not followed, because their targets may be on the mo
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 
@@ -24,6 +25,12 @@ class Callers:
 
     def process_of(self, thread: int) -> int:
         """Return the id of the process to which a calling thread belongs."""
+        try:
+            os.close(os.pidfd_open(thread))  # succeeds only for the first thread, and is much faster than /proc
+        except OSError:
+            pass
+        else:
+            return thread
         try:
             with open(f"/proc/{thread}/status", "rb", buffering=0) as status:  # noqa: PTH123  four times as fast
                 found = _TGID.search(status.read(_HEAD))

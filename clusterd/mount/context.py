@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from cfs.limits import NAME_BYTES
+from cfs.limits import FILES_LEVEL, NAME_BYTES
+from clusterd.mount.batches import Batches
 from clusterd.mount.drafts import Changed, Drafts
 from clusterd.mount.events import Failure, Fetch, KernelChange, Output
 from clusterd.mount.fuse import replies
@@ -86,6 +87,7 @@ class Core:
         self.handles = Handles(self.nodes, self.mirror, caller, self.retries, self.change)
         self.drafts = Drafts(self)
         self.out: deque[Output] = deque()
+        self.batches = Batches(self.out.append, self.new_number)
         self.changes: dict[int, tuple[Callable[[Result], None], int, bool]] = {}
         self.fetches: dict[int, Callable[[bytes | None], None]] = {}
         self.directories: dict[int, Listing] = {}
@@ -119,7 +121,8 @@ class Core:
         token = self.new_number()
         found = all(self.mirror.find(path) is not None for part in parts for path in _needed(part))
         self.changes[token] = then, self.mirror.revision, found
-        self.out.append(KernelChange(token, parts))
+        mark = self.mirror.mark
+        self.batches.add(KernelChange(token, parts), mark is not None and mark["level"] >= FILES_LEVEL)
 
     def fetch(self, name: str, then: Callable[[bytes | None], None]) -> None:
         """Request the text of a special file from the daemon. `then` receives None if the daemon is unreachable."""

@@ -8,14 +8,16 @@ hangs indefinitely.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
 from time import monotonic
 from typing import Any
 
-from clusterd.client import AsyncClient, ClientError, Conflict, LimitExceeded, NoDaemon, OutcomeUnknown
-from clusterd.client.errors import NoQuorum
+from clusterd.client.errors import ClientError, Conflict, LimitExceeded, NoDaemon, NoQuorum, OutcomeUnknown
+from clusterd.client.protocol import DEFAULT_TIMEOUT, GRACE, WRITE_TIMEOUT
+from clusterd.mount.daemon_connection import DaemonConnection
 from clusterd.mount.events import Failure, Fetch, KernelChange
 from clusterd.mount.filesystem import FileSystem
 from transport.core import Log
@@ -30,47 +32,57 @@ MAX_RECONNECT_DELAY = 0.2
 """Maximum seconds between attempts to reach the daemon. The delay is short because programs may be waiting to write."""
 
 
+@dataclass(slots=True)
+class _Pending:
+    """A change whose outcome is not known yet.
+
+    deadline:    seconds on the monotonic clock.
+    ident:       the operation id, or "" if the next attempt needs a new one.
+    retries:     number of attempts that have failed.
+    may_be_done: True if one of them may have taken effect.
+    refused_at:  time of the first refusal, or 0.
+    """
+
+    change: KernelChange
+    deadline: float
+    ident: str = ""
+    retries: int = 0
+    may_be_done: bool = False
+    refused_at: float = 0.0
+
+
 class DaemonClient:
     """Connects the file system to the daemon.
+
+    The tree has a connection of its own, because the daemon takes no requests from a connection that is congested.
 
     pump: called when the file system may have new output.
     """
 
     def __init__(self, socket: str, system: FileSystem, pump: Callable[[], None], log: Log) -> None:
-        self._client = AsyncClient(socket, name="mount")
+        self._socket = socket
         self._system = system
         self._pump = pump
         self._log = log
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._calls: DaemonConnection | None = None
+        self._unnumbered: list[_Pending] | None = None  # changes that wait for the log index, while it is requested
         self._timer: asyncio.TimerHandle | None = None
+        self._failures = 0  # connections that have ended since the last mark
+        self._reported = False  # True if the log says that the daemon is unreachable
         self.first_tree = asyncio.Event()
         """Set once the first complete tree has been received."""
 
+    # --- the tree ------------------------------------------------------------------------------------------------
+
     async def follow(self) -> None:
         """Keep the mirror up to date, and reconnect whenever the connection is lost. Never returns."""
-        attempt, reported = 0, False
         while True:
             try:
-                async with contextlib.aclosing(self._client.follow(self._system.mark)) as events:
-                    async for event in events:
-                        before = self._system.mark
-                        self._system.on_tree_event(event)
-                        if before is not None and "mark" in event and event["mark"]["history"] != before["history"]:
-                            asyncio.get_running_loop().call_later(
-                                OUTCOME_TIMEOUT, self._stop_waiting, self._system.new_token()
-                            )
-                        if "mark" in event:
-                            if reported:
-                                self._log.info("daemon: reconnected")
-                            attempt, reported = 0, False
-                            self.first_tree.set()
-                            self._pump()
+                await self._stay_connected()
             except ClientError as error:
-                if not reported and (self._system.connected or attempt):
-                    reported = True
-                    effect = "files are read-only"
-                    if not self.first_tree.is_set():
-                        effect = "not mounting yet"
+                if not self._reported and (self._system.connected or self._failures):
+                    self._reported = True
+                    effect = "files are read-only" if self.first_tree.is_set() else "not mounting yet"
                     self._log.warning(f"daemon: unreachable, {effect}: {error.message}")
             was_connected = self._system.connected
             self._system.on_disconnected()  # even without a mark, because events may have arrived
@@ -79,8 +91,35 @@ class DaemonClient:
                     self._timer.cancel()
                 self._timer = asyncio.get_running_loop().call_later(OUTCOME_TIMEOUT, self._on_long_absence)
             self._pump()
-            await asyncio.sleep(min(RETRY_DELAYS[min(attempt, len(RETRY_DELAYS) - 1)], MAX_RECONNECT_DELAY))
-            attempt += 1
+            await asyncio.sleep(min(_retry_delay(self._failures), MAX_RECONNECT_DELAY))
+            self._failures += 1
+
+    async def _stay_connected(self) -> None:
+        """Open both connections and wait until one ends. Raises the reason."""
+        calls = self._calls = await DaemonConnection.open(self._socket)
+        try:
+            tree = await DaemonConnection.open(self._socket)
+            try:
+                tree.subscribe("fs_follow", {"known": self._system.mark}, self._on_event)
+                ended, _ = await asyncio.wait((calls.ended, tree.ended), return_when=asyncio.FIRST_COMPLETED)
+                raise ended.pop().result()
+            finally:
+                tree.close()
+        finally:
+            calls.close()
+
+    def _on_event(self, event: Mapping[str, Any]) -> None:
+        before = self._system.mark
+        self._system.on_tree_event(event)
+        if "mark" not in event:
+            return
+        if before is not None and event["mark"]["history"] != before["history"]:
+            asyncio.get_running_loop().call_later(OUTCOME_TIMEOUT, self._stop_waiting, self._system.new_token())
+        if self._reported:
+            self._log.info("daemon: reconnected")
+        self._failures, self._reported = 0, False
+        self.first_tree.set()
+        self._pump()
 
     def _on_long_absence(self) -> None:
         """Stop waiting for the daemon, unless the connection has been restored in the meantime."""
@@ -93,72 +132,115 @@ class DaemonClient:
         self._system.stop_waiting(upto)
         self._pump()
 
+    # --- changes -------------------------------------------------------------------------------------------------
+
+    def prepare(self) -> None:
+        """Request the log index for the next operation id now if necessary, because a change is about to follow."""
+        calls = self._calls
+        if calls is not None and not calls.ended.done() and calls.hello.log_index_is_old(monotonic()):
+            self._request_log_index(calls)
+
     def change(self, change: KernelChange) -> None:
         """Start a change. The file system receives the result later."""
-        self._start(self._change(change))
+        self._attempt(_Pending(change, monotonic() + OUTCOME_TIMEOUT))
+
+    def _attempt(self, pending: _Pending) -> None:
+        calls, now = self._calls, monotonic()
+        if now >= pending.deadline:
+            self._finish(pending, Failure(errno.ETIMEDOUT))
+        elif calls is None or calls.is_dead():
+            self._on_answer(pending, NoDaemon("the daemon is unreachable"))
+        elif not pending.ident and (pending.retries or calls.hello.log_index_is_old(now)):
+            self._request_log_index(calls).append(pending)  # the log of the last id may have been replaced
+        else:
+            pending.ident = pending.ident or calls.hello.new_operation_id()
+            left = pending.deadline - now
+            arguments = {"parts": pending.change.parts, "operation_id": pending.ident, "timeout": left}
+            try:
+                calls.hello.check_change(arguments)
+                calls.call("fs_transaction", arguments, left + GRACE, partial(self._on_answer, pending))
+            except ClientError as error:
+                self._on_answer(pending, error)
+
+    def _request_log_index(self, calls: DaemonConnection) -> list[_Pending]:
+        """Request the log index, unless that is in progress. Return the list of the changes that wait for it."""
+        if self._unnumbered is None:
+            self._unnumbered = []
+            calls.call("ping", {}, DEFAULT_TIMEOUT, partial(self._on_log_index, calls, monotonic()))
+        return self._unnumbered
+
+    def _on_log_index(self, calls: DaemonConnection, asked: float, pong: Mapping[str, Any] | ClientError) -> None:
+        waiting, self._unnumbered = self._unnumbered or [], None
+        if isinstance(pong, ClientError):
+            for pending in waiting:
+                self._on_answer(pending, NoDaemon(pong.message))
+            return
+        calls.hello.update_log_index(pong, asked)  # the index may be as old as the request
+        for pending in waiting:
+            pending.ident = calls.hello.new_operation_id()
+            self._attempt(pending)
+
+    def _on_answer(self, pending: _Pending, answer: Mapping[str, Any] | ClientError) -> None:
+        if not isinstance(answer, ClientError):
+            self._finish(pending, answer["revision"])
+        elif isinstance(verdict := self._judge(pending, answer), Failure):
+            verdict.unsure = pending.may_be_done and verdict.current is None  # a conflict holds for all attempts
+            self._finish(pending, verdict)
+        else:
+            pending.retries += 1
+            asyncio.get_running_loop().call_later(verdict, self._attempt, pending)
+
+    def _judge(self, pending: _Pending, error: ClientError) -> float | Failure:
+        """Return the seconds until the next attempt, or the failure if there is none."""
+        pause = _retry_delay(pending.retries)
+        if isinstance(error, OutcomeUnknown):
+            if error.spent and not pending.may_be_done:  # the first attempt: refused, because the log was replaced
+                pending.ident = ""
+            elif error.expired:
+                return Failure(errno.ETIMEDOUT)
+            else:
+                pending.may_be_done = True
+        elif isinstance(error, NoDaemon | NoQuorum):
+            if not pending.may_be_done:
+                pending.refused_at = pending.refused_at or monotonic()
+                if monotonic() >= pending.refused_at + REFUSAL_TIMEOUT:
+                    return Failure(errno.EROFS)
+                pause = min(pause, MAX_RECONNECT_DELAY)
+            self._log.debug(f"daemon: retrying a change: {error.message}")
+        elif isinstance(error, LimitExceeded):
+            if error.details.get("errno") != "EAGAIN":
+                return failure_of(error)
+        elif error.spent:
+            pending.ident = ""
+        else:
+            return failure_of(error)
+        return pause
+
+    def _finish(self, pending: _Pending, result: int | Failure) -> None:
+        self._system.on_changed(pending.change.token, result)
+        self._pump()
+
+    # --- special files -------------------------------------------------------------------------------------------
 
     def fetch(self, fetch: Fetch) -> None:
-        self._start(self._fetch(fetch))
+        """Request the text of a special file. The file system receives it later, or None."""
+        calls, answered = self._calls, partial(self._on_fetched, fetch)
+        if calls is None or calls.ended.done():
+            answered(NoDaemon("the daemon is unreachable"))
+        elif fetch.name.startswith(".debug="):
+            arguments = {"on": fetch.name.endswith("1"), "timeout": WRITE_TIMEOUT}
+            calls.call("debug", arguments, WRITE_TIMEOUT + GRACE, answered)
+        else:
+            calls.call("special", {"name": fetch.name}, DEFAULT_TIMEOUT, answered)
 
-    def _start(self, work: Any) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _change(self, change: KernelChange) -> None:
-        self._system.on_changed(change.token, await self._outcome(change))
-        self._pump()
-
-    async def _outcome(self, change: KernelChange) -> int | Failure:
-        ident, deadline, attempt = "", monotonic() + OUTCOME_TIMEOUT, 0
-        may_be_done, refused_at = False, 0.0  # refused_at: time of the first refusal
-        while (left := deadline - monotonic()) > 0:
-            pause = RETRY_DELAYS[min(attempt, len(RETRY_DELAYS) - 1)]
-            try:
-                if not ident:
-                    if attempt:
-                        hello = await self._client.connect()
-                        hello.discard_log_index()  # the log for which the last id was made may have been replaced
-                    ident = await self._client.new_operation_id(left)
-                done = await self._client.transaction(change.parts, timeout=left, operation_id=ident)
-                return done["revision"]
-            except OutcomeUnknown as error:
-                if error.spent and not may_be_done:  # the first attempt: refused, because the log was replaced
-                    ident = ""
-                elif error.expired:
-                    return Failure(errno.ETIMEDOUT)
-                else:
-                    may_be_done = True
-            except (NoDaemon, NoQuorum) as error:
-                if not may_be_done:
-                    refused_at = refused_at or monotonic()
-                    if monotonic() >= refused_at + REFUSAL_TIMEOUT:
-                        return Failure(errno.EROFS)
-                    pause = min(pause, MAX_RECONNECT_DELAY)
-                self._log.debug(f"daemon: retrying a change: {error.message}")
-            except LimitExceeded as error:
-                if error.details.get("errno") != "EAGAIN":
-                    return failure_of(error)
-            except ClientError as error:
-                if not error.spent:
-                    return failure_of(error)
-                ident = ""
-            await asyncio.sleep(pause)
-            attempt += 1
-        return Failure(errno.ETIMEDOUT)
-
-    async def _fetch(self, fetch: Fetch) -> None:
-        text: bytes | None
-        try:
-            if fetch.name.startswith(".debug="):
-                await self._client.set_debug(fetch.name.endswith("1"))
-                text = b"done"
-            else:
-                text = (await self._client.special(fetch.name))["text"].encode()
-        except ClientError:
-            text = None
+    def _on_fetched(self, fetch: Fetch, answer: Mapping[str, Any] | ClientError) -> None:
+        text = None if isinstance(answer, ClientError) else answer.get("text", "done").encode()
         self._system.on_fetched(fetch.token, text)
         self._pump()
+
+
+def _retry_delay(failures: int) -> float:
+    return RETRY_DELAYS[min(failures, len(RETRY_DELAYS) - 1)]
 
 
 def failure_of(error: ClientError) -> Failure:

@@ -21,6 +21,7 @@ from typing import Protocol
 from cfs.limits import FILES_LEVEL, KIB
 from cfs.tree.leases import is_lease_path
 from cfs.tree.locks import LOCK_DIRECTORY
+from clusterd.mount.batches import CONFIGURATION
 from clusterd.mount.events import Failure, LogLine, Output, Timer
 from clusterd.mount.handles import Handles, Result, Then
 from clusterd.mount.mirror import File, Mirror
@@ -34,7 +35,6 @@ MAX_BYTES = 128 * KIB
 MAX_DRAFTS = 64
 
 _FIRST_NUMBER = 3 << 61  # inode numbers and revisions of drafts, beyond those of the store and of pending files
-_CONFIGURATION = "corosync.conf"  # the daemon examines a file in the store before it is renamed to this
 _PASSING = (errno.EROFS, errno.ENOSPC, errno.EFBIG)  # refusals after which saving is tried again
 
 Changed = Callable[[Result], None]
@@ -123,7 +123,7 @@ class Drafts:
             self._save(first, lambda problem: then(Failure(problem)) if problem else again())
         elif draft is None:
             self._host.request([part], then)
-        elif to is not None and to != _CONFIGURATION:
+        elif to is not None and to != CONFIGURATION:
             self._rename(draft, part, then, path in self._mirror.files)
         elif not self._apply(draft, part, then):
             self._save(draft, lambda problem: then(Failure(problem)) if problem else again())

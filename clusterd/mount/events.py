@@ -58,10 +58,12 @@ class Failure:
 
     errno:   the error number for the calling program.
     current: the entry's current revision if a condition was not met, else None.
+    unsure:  True if only a retry was refused, so that an earlier attempt may have taken effect.
     """
 
     errno: int
     current: int | None = None
+    unsure: bool = False
 
 
 Output = Reply | Notification | Notice | KernelChange | Fetch | Timer | LogLine

@@ -85,6 +85,10 @@ class FileSystem:
         """The mirror's position in the tree's history, from which a new connection continues."""
         return self._core.mirror.mark
 
+    def is_idle(self) -> bool:
+        """Return True if no program is waiting for the daemon."""
+        return not (self._core.changes or self._core.fetches or self._waiting)
+
     def kernel_has(self, number: int) -> bool:
         """Return True if the kernel has this node, or will have it once the lookup in progress has returned."""
         node = self._core.nodes.get(number)
@@ -217,6 +221,11 @@ class FileSystem:
                 self._waiting.append((token, revision, then))
 
     def on_changed(self, token: int, result: Result) -> None:
+        """Handle the daemon's answer to a `KernelChange`."""
+        for ended in self._core.batches.on_result(token, result):
+            self._on_ended(*ended)
+
+    def _on_ended(self, token: int, result: Result) -> None:
         """Pass the result of a change to its callback once the mirror shows the change."""
         then, before, found = self._core.changes.pop(token)
         revision = result if isinstance(result, int) else result.current

@@ -15,6 +15,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from queue import SimpleQueue
+from time import monotonic
 
 from clusterd.mount.fuse import replies
 from clusterd.mount.fuse.replies import Feature, Notification, Reply
@@ -41,7 +42,13 @@ OLDEST = 28
 """The oldest supported minor protocol version (Linux 4.20). It has all FEATURES except EXPLICIT_INVAL_DATA."""
 PER_TURN = 16
 """The maximum number of requests handled before other event-loop callbacks run."""
+POLL_SECONDS = 100e-6
+"""Seconds to wait for the next request without sleeping. A call sends its requests in quick succession, and waking this
+process for each would take longer than answering it."""
 
+_MISSES, _PROBE = 3, 16
+"""After _MISSES polls in a row without a request, only every _PROBE-th is made. The caller may be waiting for this
+process's processor."""
 _FIRST_RETRY, _LAST_RETRY = 0.001, 60.0
 """Seconds before a notification is repeated because the kernel does not have the node yet. The delay doubles from the
 first value to the last."""
@@ -62,6 +69,7 @@ class KernelConnection:
         log: Log,
         ended: Callable[[], None] = lambda: None,
         looked_up: Callable[[int], bool] = lambda node: False,
+        may_poll: Callable[[], bool] = lambda: False,
     ) -> None:
         """Start reading requests.
 
@@ -70,6 +78,7 @@ class KernelConnection:
                     Interrupt. If it raises an exception, the request is answered with EIO.
         ended:      called once when the file system has been unmounted.
         looked_up:  returns True if a lookup has returned this node and the kernel has not forgotten it.
+        may_poll:   returns True if the event loop expects nothing more urgent than the next request.
         """
         self._loop = loop
         self._descriptor = descriptor
@@ -77,6 +86,8 @@ class KernelConnection:
         self._log = log
         self._ended = ended
         self._kernel_has = looked_up
+        self._may_poll = may_poll
+        self._misses = 0
         self._buffer = memoryview(bytearray(_LARGEST))
         self._logged_errors = set[tuple[object, int]]()
         self._open = True
@@ -171,8 +182,24 @@ class KernelConnection:
                 self._ended()
                 return
             self._decode_and_serve(self._buffer[:size])
-            if not self._open:
+            if not self._open or not self._await_request():
                 return
+
+    def _await_request(self) -> bool:
+        """Return True if there is another request, or if one arrives within POLL_SECONDS."""
+        poll = self._condition.poll
+        if poll(0, 1):
+            return True
+        if not self._may_poll():
+            return False
+        if self._misses < _MISSES or not self._misses % _PROBE:
+            deadline = monotonic() + POLL_SECONDS
+            while monotonic() < deadline:
+                if poll(0, 1):
+                    self._misses = 0
+                    return True
+        self._misses += 1
+        return False
 
     def _decode_and_serve(self, data: memoryview) -> None:
         request = None

@@ -28,8 +28,8 @@ from transport.ids import NodeId
 
 KINDS = {"put": "make", "write": "part", "mkdir": "make-directory", "mv": "move", "rm": "delete", "touch": "time"}
 """The names that the history uses for a mount's operations (as in tests/sim/tree_load.py)."""
-PROGRAMS = 2  # per mount
-REST = 0.5  # average seconds between two actions of a program
+PROGRAMS = 3  # per mount; with fewer, no writes would be combined
+REST = 0.75  # average seconds between two actions of a program
 DELAYS = (0.0002, 0.0002, 0.0002, 0.01)  # maximal seconds between two processes of a machine
 LOOKS = 0.05  # maximal seconds until a mount detects that its daemon has stopped or started
 KILLED = 0.002  # probability that it is killed at such a moment

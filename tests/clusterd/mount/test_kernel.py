@@ -7,13 +7,14 @@ import errno
 import os
 import socket
 from collections.abc import AsyncIterator
-from itertools import pairwise
+from itertools import count, pairwise
 
 import pytest
 
+from clusterd.mount import kernel_connection
 from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import Feature
-from clusterd.mount.kernel_connection import FEATURES, OLDEST, PER_TURN, KernelConnection
+from clusterd.mount.kernel_connection import FEATURES, OLDEST, PER_TURN, POLL_SECONDS, KernelConnection
 from tests.clusterd.mount.recorded import request
 from tests.transport.security.world import ListLog
 
@@ -32,8 +33,9 @@ class Other:
         ours, self.socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.socket.setblocking(False)
         self.log = ListLog()
+        self.idle = False
         self.served: list[requests.Request] = []
-        self.kernel = KernelConnection(self.loop, ours.detach(), self.serve, self.log)
+        self.kernel = KernelConnection(self.loop, ours.detach(), self.serve, self.log, may_poll=lambda: self.idle)
 
     def serve(self, request: requests.Request) -> None:
         self.served.append(request)
@@ -123,6 +125,32 @@ async def test_many_requests_do_not_block_the_event_loop(other: Other):
         await asyncio.sleep(0)
         seen.append(len(other.served))
     assert max(after - before for before, after in pairwise(seen)) == PER_TURN
+
+
+@pytest.mark.parametrize("idle", [False, True])
+async def test_the_next_request_is_awaited_without_sleeping(other: Other, monkeypatch: pytest.MonkeyPatch, idle: bool):
+    """A request that arrives while polling is served in the same turn. Nobody polls while the daemon is awaited."""
+    later = [request(STATFS, "")]
+
+    def clock() -> float:
+        if later:
+            other.socket.send(later.pop())
+        return next(ticks) * POLL_SECONDS / 4
+
+    ticks, other.idle = count(), idle
+    monkeypatch.setattr(kernel_connection, "monotonic", clock)
+    other.socket.send(request(STATFS, ""))
+    other.kernel._readable()
+    assert len(other.served) == 1 + idle
+
+
+async def test_polling_in_vain_becomes_rare(other: Other, monkeypatch: pytest.MonkeyPatch):
+    """With a single processor, the caller cannot send its next request while the mount polls."""
+    ticks, other.idle = count(), True
+    monkeypatch.setattr(kernel_connection, "monotonic", lambda: next(ticks))  # read twice for each poll
+    for _ in range(64):
+        await other.asks(request(STATFS, ""))
+    assert 3 < next(ticks) // 2 < 8
 
 
 async def test_nothing_is_written_after_close(other: Other):

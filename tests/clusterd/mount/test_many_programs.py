@@ -21,7 +21,7 @@ from tests.sim.clock import Clock
 from tests.sim.programs import ROOT, MountPoint, Program, ProgramRecords
 
 NODES = 3
-SECONDS = 8.0
+SECONDS = 4.0
 
 
 class Slow(Mount):
@@ -60,7 +60,7 @@ class World:
             Program(
                 number + 1, number % NODES + 1, self.places[number % NODES], self.clock, self.random, self.told, 0.02
             )
-            for number in range(2 * NODES)
+            for number in range(4 * NODES)
         ]
 
     def mount(self, node: int) -> Slow:

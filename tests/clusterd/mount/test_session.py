@@ -1,170 +1,234 @@
-"""The mount's connection to its daemon (clusterd/mount/daemon_client.py)."""
+"""The mount's connections to its daemon (clusterd/mount/daemon_client.py and daemon_connection.py)."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
+from collections.abc import AsyncIterator, Callable, Mapping
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from clusterd.client.errors import NoDaemon, NoQuorum, OutcomeUnknown
+from cfs.errors import Expired, NoSuchEntry
+from clusterd.client import protocol
+from clusterd.control import frames
+from clusterd.control.codes import PROTOCOL
+from clusterd.control.errors import describe
 from clusterd.control.tree_steps import mark_of, step
 from clusterd.handlers.tree_stream import PIECE, events
 from clusterd.mount import daemon_client
 from clusterd.mount.daemon_client import DaemonClient
-from clusterd.mount.events import Failure, KernelChange
-from clusterd.mount.filesystem import FileSystem
+from clusterd.mount.events import Failure, Fetch, KernelChange
 from tests.cfs.building import put
 from tests.clusterd.mount.daemon import Store
 from tests.clusterd.mount.test_filesystem import ME, begun
 from tests.transport.security.world import ListLog
+from transport.errors import ClusterError, NoQuorum, OutcomeUnknown
+
+HANG_UP, SILENCE = "hang up", "silence"
+HELLO = {"hello": PROTOCOL, "version": "1", "node": {"id": 1, "name": "n1"}, "cluster": "c", "may": ["write"]}
+STALE = Expired("begun when the log was longer", never=True)
 
 
-def test_a_daemon_that_is_back_but_shows_nothing(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+class Daemon:
+    """A scripted daemon on a socket, and a mount that is connected to it.
+
+    answers:  the results or errors for the next requests other than pings, or HANG_UP or SILENCE. The last repeats.
+    streams:  the events for the next subscriptions. All but the last are followed by a lost connection.
+    requests: the names of all requests but subscriptions.
+    ids:      the operation ids of all changes.
+    """
+
+    def __init__(self, store: Store, path: Path) -> None:
+        self.path, self.log, self.mount = str(path), ListLog(), store.mount()
+        self.answers: list[Any] = []
+        self.streams: list[list[Mapping[str, Any]]] = [[]]
+        self.requests: list[str] = []
+        self.ids: list[str] = []
+        self.log_index = 1
+        self.session = DaemonClient(self.path, self.mount.system, self.mount.pump, self.log)
+        self.following: asyncio.Task[None] | None = None
+        self.server: asyncio.Server | None = None
+        self._subscribed = asyncio.Event()
+
+    async def start(self) -> None:
+        """Start both sides, and wait until the last subscription has begun."""
+        self.server = await asyncio.start_unix_server(self._serve, self.path)
+        self.following = asyncio.create_task(self.session.follow())
+        await asyncio.wait_for(self._subscribed.wait(), 10)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        incoming = frames.Reader(1 << 20, 1000)
+        writer.write(frames.pack({**HELLO, "max_file_bytes": 1000, "log_index": self.log_index}))
+        try:
+            while data := await reader.read(4096):
+                incoming.feed(data)
+                while (message := incoming.next_message()) is not None:
+                    if "op" in message and not self._answer(message, lambda each: writer.write(frames.pack(each))):
+                        return
+        finally:
+            writer.close()
+
+    def _answer(self, request: Mapping[str, Any], send: Callable[[Mapping[str, Any]], None]) -> bool:
+        """Answer a request. Return False to close the connection."""
+        ident, name = request["id"], request["op"]
+        if name == "fs_follow":
+            send({"id": ident, "ok": {"sub": ident}})
+            for event in self.streams[0]:
+                send({"sub": ident, "event": event})
+            if len(self.streams) > 1:
+                del self.streams[0]
+                return False
+            self._subscribed.set()
+            return True
+        self.requests.append(name)
+        if name == "ping":
+            send({"id": ident, "ok": {"log_index": self.log_index}})
+            return True
+        self.ids.append(request["args"].get("operation_id"))
+        answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
+        if isinstance(answer, ClusterError):
+            send({"id": ident, "error": describe(answer, 1)})
+        elif answer not in (HANG_UP, SILENCE):
+            send({"id": ident, "ok": {"revision": answer}})
+        return bool(answer != HANG_UP)
+
+    async def outcome(self, *answers: Any) -> object:
+        """Make a change that gets these answers, and return its result."""
+        self.answers, result = list(answers), asyncio.get_running_loop().create_future()
+        self.mount.system.on_changed = lambda _, outcome: result.set_result(outcome)  # type: ignore[assignment,method-assign]
+        self.session.change(KernelChange(1, []))
+        return await asyncio.wait_for(result, 10)
+
+
+@pytest.fixture
+async def daemon(store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Daemon]:
+    monkeypatch.setattr(daemon_client, "RETRY_DELAYS", (0.001,))
+    monkeypatch.setattr(protocol, "FRESH", 1000.0)
+    monkeypatch.chdir(tmp_path)  # the path of a socket must be short
+    made = Daemon(store, Path("socket"))
+    yield made
+    if made.following is not None and made.server is not None:
+        made.following.cancel()
+        await asyncio.wait((made.following,))
+        made.server.close()
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(10):
+        while not condition():
+            await asyncio.sleep(0.001)
+
+
+async def test_a_daemon_that_is_back_but_shows_nothing(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     """An acknowledged write returns after OUTCOME_TIMEOUT, even if the restarted daemon sends no tree."""
     monkeypatch.setattr(daemon_client, "OUTCOME_TIMEOUT", 0.1)
-    monkeypatch.setattr(daemon_client, "RETRY_DELAYS", (0.01,))
-    mount = store.mount()
+    mount, daemon.streams = daemon.mount, [[], [], []]
     mount.held, mount.behind = [], True
     ends = begun(mount, mount.save(ME, "file", b"new"))
     mount.answer(mount.held[0])
-    calls = 0
-
-    class Client:
-        async def follow(self, known: Any) -> Any:
-            nonlocal calls
-            calls += 1
-            if calls < 3:
-                raise NoDaemon("gone")
-            await asyncio.Event().wait()
-            yield {}
-
-    async def some_time() -> None:
-        session = DaemonClient("nowhere", mount.system, mount.pump, ListLog())
-        session._client = Client()  # type: ignore[assignment]
-        task = asyncio.create_task(session.follow())
-        async with asyncio.timeout(10):
-            while calls < 3 or not ends:
-                await asyncio.sleep(0)
-        task.cancel()
-
-    asyncio.run(some_time())
-    assert (calls, ends) == (3, [None])
+    await daemon.start()
+    await until(lambda: ends)
+    assert ends == [None]
 
 
-def test_a_daemon_that_comes_back_is_found_soon(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_daemon_that_comes_back_is_found_soon(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     """A restarted daemon is found within 0.2 seconds, however long it was away."""
     pauses: list[float] = []
-    log = ListLog()
-
-    class Client:
-        async def follow(self, known: Any) -> Any:
-            if len(pauses) == 20:
-                raise asyncio.CancelledError
-            raise NoDaemon("no daemon answers")
-            yield {}
 
     async def sleep(seconds: float) -> None:
         pauses.append(seconds)
+        if len(pauses) == 20:
+            raise asyncio.CancelledError
 
-    async def some_time() -> None:
-        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount(), int), lambda: None, log)
-        session._client = Client()  # type: ignore[assignment]
-        with pytest.raises(asyncio.CancelledError):
-            await session.follow()
-
+    monkeypatch.undo()
     monkeypatch.setattr(asyncio, "sleep", sleep)
-    asyncio.run(some_time())
+    with pytest.raises(asyncio.CancelledError):
+        await daemon.session.follow()
     assert max(pauses) <= 0.2
-    assert log.lines == ["daemon: unreachable, not mounting yet: no daemon answers {}"]
+    assert daemon.log.lines == ["daemon: unreachable, not mounting yet: no daemon is listening on socket {}"]
 
 
-def test_incomplete_step_is_discarded_if_a_new_connection_is_lost_too(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_incomplete_step_is_discarded_if_a_new_connection_is_lost_too(daemon: Daemon, store: Store) -> None:
     """A large file that is sent again after two lost connections contains no duplicate pieces."""
-    monkeypatch.setattr(daemon_client, "RETRY_DELAYS", (0.0,))
-    mount = store.mount()
+    mount, content = daemon.mount, bytes(PIECE) + b"end"
     mount.behind = True
-    content = bytes(PIECE) + b"end"
     store.done(put("file", content))
     mark = mark_of(store.state, "n1", 1, "h", None)
     sent = list(events(step(store.state, mount.system.mark, mark), mark))
-    connections = [sent, sent[:1], []]
-
-    class Client:
-        async def follow(self, known: Any) -> Any:
-            for event in connections.pop():
-                yield event
-            if not connections:
-                raise asyncio.CancelledError
-            raise NoDaemon("connection lost")
-
-    async def follow() -> None:
-        session = DaemonClient("nowhere", mount.system, mount.pump, ListLog())
-        session._client = Client()  # type: ignore[assignment]
-        with pytest.raises(asyncio.CancelledError):
-            await session.follow()
-
-    asyncio.run(follow())
+    daemon.streams = [[], sent[:1], sent]
+    await daemon.start()
+    await until(daemon.session.first_tree.is_set)
     assert mount.run(ME, mount.content(ME, "file")) == content
 
 
-@pytest.mark.parametrize("refusals, result", [(5, 77), (10_000, Failure(errno.EROFS))])
-def test_change_outlasts_a_short_loss_of_quorum(refusals: int, result: object, store: Store) -> None:
+async def test_a_mistake_in_the_mirror_ends_the_mount(daemon: Daemon) -> None:
+    """The process must restart, because its files would no longer be updated."""
+    daemon.streams = [[{"entries": [["too short"]]}]]
+    await daemon.start()
+    assert daemon.following is not None
+    with pytest.raises(ValueError, match="not enough values"):
+        await asyncio.wait_for(daemon.following, 10)
+
+
+async def test_a_change_is_a_single_request(daemon: Daemon) -> None:
+    await daemon.start()
+    assert (await daemon.outcome(77), daemon.requests) == (77, ["fs_transaction"])
+
+
+@pytest.mark.parametrize("prepared", [False, True])
+async def test_an_old_log_index_is_renewed_once(daemon: Daemon, prepared: bool) -> None:
+    """The request may start before the change, while the program is still writing."""
+    await daemon.start()
+    assert daemon.session._calls is not None
+    daemon.session._calls.hello.discard_log_index()
+    daemon.log_index = 0xABC
+    if prepared:
+        daemon.session.prepare()
+        await until(lambda: daemon.requests)
+    assert await daemon.outcome(77) == 77
+    assert (daemon.requests, daemon.ids[0][-4:]) == (["ping", "fs_transaction"], "-abc")
+
+
+async def test_change_outlasts_a_short_loss_of_quorum(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     """A change refused during a short loss of quorum is retried, because shells ignore errors from close."""
-    asked = 0
-
-    class Client:
-        async def new_operation_id(self, timeout: float) -> str:
-            return "id"
-
-        async def transaction(self, *_: object, **__: object) -> dict[str, int]:
-            nonlocal asked
-            asked += 1
-            if asked <= refusals:
-                raise NoQuorum("this node is not quorate")
-            return {"revision": 77}
-
-    async def outcome() -> object:
-        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount(), int), lambda: None, ListLog())
-        session._client = Client()  # type: ignore[assignment]
-        async with asyncio.timeout(3):
-            return await session._outcome(KernelChange(1, []))
-
-    assert asyncio.run(outcome()) == result
+    await daemon.start()
+    assert await daemon.outcome(*[NoQuorum("this node is not quorate")] * 5, 77) == 77
+    monkeypatch.setattr(daemon_client, "REFUSAL_TIMEOUT", 0.02)
+    assert await daemon.outcome(NoQuorum("this node is not quorate")) == Failure(errno.EROFS)
 
 
-@pytest.mark.parametrize("before, result", [(None, 77), (OutcomeUnknown("gone"), Failure(errno.ETIMEDOUT))])
-def test_change_with_an_id_of_an_old_history(before: Exception | None, result: object, store: Store) -> None:
+async def test_change_with_an_id_of_an_old_history(daemon: Daemon) -> None:
     """A change with an id from an old history is retried with a new id, unless an attempt may have succeeded."""
-    history, asked = "old", 0
+    await daemon.start()
+    daemon.log_index = 0xABC
+    assert await daemon.outcome(STALE, 77) == 77
+    assert [ident.partition("-")[2] for ident in daemon.ids] == ["1", "abc"]
+    assert await daemon.outcome(OutcomeUnknown("gone"), STALE, 77) == Failure(errno.ETIMEDOUT, unsure=True)
 
-    class Client:
-        async def connect(self) -> Client:
-            return self
 
-        def discard_log_index(self) -> None:
-            nonlocal history
-            history = "new"
+async def test_a_change_is_repeated_on_the_next_connection_with_its_id(daemon: Daemon) -> None:
+    await daemon.start()
+    assert await daemon.outcome(HANG_UP, 77) == 77
+    assert daemon.ids == [daemon.ids[0]] * 2
 
-        async def new_operation_id(self, timeout: float) -> str:
-            return history
 
-        async def transaction(self, *_: object, operation_id: str, **__: object) -> dict[str, int]:
-            nonlocal asked
-            asked += 1
-            if asked == 1 and before is not None:
-                raise before
-            if operation_id == "old":
-                raise OutcomeUnknown("begun when the log was longer", reason="stale")
-            return {"revision": 77}
+async def test_a_refusal_after_an_unknown_outcome_is_unsure(daemon: Daemon) -> None:
+    await daemon.start()
+    assert await daemon.outcome(NoSuchEntry("gone")) == Failure(errno.ENOENT)
+    assert await daemon.outcome(HANG_UP, NoSuchEntry("gone")) == Failure(errno.ENOENT, unsure=True)
 
-    async def outcome() -> object:
-        session = DaemonClient("nowhere", FileSystem(0, 0, store.mount(), int), lambda: None, ListLog())
-        session._client = Client()  # type: ignore[assignment]
-        async with asyncio.timeout(3):
-            return await session._outcome(KernelChange(1, []))
 
-    assert asyncio.run(outcome()) == result
+async def test_calls_to_a_silent_daemon_end(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each call ends at its own deadline, although they share a timer."""
+    texts: list[bytes | None] = []
+    monkeypatch.setattr(daemon_client, "OUTCOME_TIMEOUT", 0.02)
+    monkeypatch.setattr(daemon_client, "GRACE", 0.0)
+    monkeypatch.setattr(daemon_client, "DEFAULT_TIMEOUT", 0.2)
+    monkeypatch.setattr(daemon.mount.system, "on_fetched", lambda _, text: texts.append(text))
+    await daemon.start()
+    daemon.session.fetch(Fetch(1, ".members"))
+    assert await daemon.outcome(SILENCE) == Failure(errno.ETIMEDOUT)
+    await until(lambda: texts)
+    assert texts == [None]

@@ -1,0 +1,85 @@
+"""Combines the small writes of concurrent programs into one transaction, which needs one sync of the disks.
+
+While one batch is on its way, further small writes wait for its answer and then form the next one. A single program
+never waits. Changes leave in the order of their arrival. If the store refuses a batch, nothing has been changed, and
+its writes are sent again one by one, so that each gets its own answer.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+
+from cfs.limits import KIB
+from clusterd.mount.events import Failure, KernelChange
+from clusterd.mount.handles import Result
+
+CONFIGURATION = "corosync.conf"
+"""The file whose changes the daemon examines one by one (clusterd/handlers/config_file.py)."""
+SMALL_BYTES = 4 * KIB
+"""The maximum size of a write that may be combined. A larger one fills a page of the disk anyway."""
+MAX_WRITES = 24
+"""The maximum number of writes in a batch. They fit into one transaction, even with the longest paths."""
+
+_NO_CLUSTER = (errno.EROFS, errno.ETIMEDOUT)
+
+
+class Batches:
+    """Passes changes on to the daemon.
+
+    send:      passes one request on.
+    new_token: returns an unused token.
+    """
+
+    def __init__(self, send: Callable[[KernelChange], None], new_token: Callable[[], int]) -> None:
+        self._send = send
+        self._new_token = new_token
+        self._held: list[KernelChange] = []
+        self._sent: dict[int, list[KernelChange]] = {}  # token of a batch -> its writes
+
+    def add(self, change: KernelChange, combining: bool) -> None:
+        """Send a change now or with the next batch.
+
+        combining: False if the store does not support transactions.
+        """
+        if not combining or not _is_small_write(change):
+            self._send_held()
+            self._send(change)
+            return
+        if any(held.parts[0]["path"] == change.parts[0]["path"] for held in self._held):
+            self._send_held()  # the second write would fail its condition, and the batch with it
+        self._held.append(change)
+        if not self._sent or len(self._held) == MAX_WRITES:
+            self._send_held()
+
+    def on_result(self, token: int, result: Result) -> list[tuple[int, Result]]:
+        """Send the next batch. Return the tokens and results of the changes that have ended."""
+        writes = self._sent.pop(token, None)
+        if writes is None:
+            return [(token, result)]
+        if isinstance(result, Failure) and result.unsure and len(writes) > 1:
+            result = Failure(errno.ETIMEDOUT)
+        ended: list[tuple[int, Result]] = [(write.token, result) for write in writes]
+        if isinstance(result, Failure) and result.errno in _NO_CLUSTER:  # the others would wait as long again
+            ended += [(held.token, Failure(errno.EROFS)) for held in self._held]
+            self._held = []
+        elif isinstance(result, Failure) and len(writes) > 1:
+            ended = []
+            for write in writes:
+                self._send(write)
+        self._send_held()
+        return ended
+
+    def _send_held(self) -> None:
+        if self._held:
+            token = self._new_token()
+            self._sent[token], self._held = self._held, []
+            self._send(KernelChange(token, [write.parts[0] for write in self._sent[token]]))
+
+
+def _is_small_write(change: KernelChange) -> bool:
+    """Return True for a write that rarely fails, and whose caller does not need its exact revision."""
+    part = change.parts[0]
+    if len(change.parts) > 1 or part["op"] not in ("put", "write") or part.get("revision") == 0:
+        return False
+    return len(part["data"]) <= SMALL_BYTES and part["path"] != CONFIGURATION

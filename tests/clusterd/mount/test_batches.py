@@ -1,0 +1,87 @@
+"""Small writes of concurrent programs share a transaction (clusterd/mount/batches.py)."""
+
+from __future__ import annotations
+
+import errno
+from typing import Any
+
+import pytest
+
+from cfs.limits import INLINE_BYTES, PATH_BYTES
+from clusterd.mount.batches import MAX_WRITES, SMALL_BYTES
+from clusterd.mount.events import Failure
+from tests.cfs.building import mkdir, put, rm
+from tests.clusterd.mount.daemon import Mount, Store
+from tests.clusterd.mount.test_filesystem import begun
+
+
+def writing(store: Store, *paths: str) -> tuple[Mount, list[list[Any]]]:
+    """Let one program for each path write the path into that file. The daemon does not answer yet."""
+    mount = store.mount()
+    mount.held = []
+    return mount, [begun(mount, mount.save(pid, path, path.encode()), pid) for pid, path in enumerate(paths, 1)]
+
+
+def sent(mount: Mount) -> list[list[str]]:
+    return [[part["path"] for part in change.parts] for change in mount.held or ()]
+
+
+def answer_all(mount: Mount) -> None:
+    while mount.held:
+        mount.answer(mount.held.pop(0))
+
+
+def test_writes_that_wait_share_the_next_operation(store: Store) -> None:
+    """The first write leaves at once. No close returns before the store has its content."""
+    mount, ends = writing(store, "a", "b", "file")
+    assert mount.held is not None
+    assert sent(mount) == [["a"]]
+    mount.answer(mount.held.pop())
+    assert (sent(mount), ends) == ([["b", "file"]], [[None], [], []])
+    mount.answer(mount.held.pop())
+    assert ends == [[None]] * 3
+    assert [store.files()[path] for path in ("a", "b", "file")] == [b"a", b"b", b"file"]
+
+
+def test_a_refused_write_fails_alone(store: Store) -> None:
+    store.done(mkdir("gone"))
+    mount, ends = writing(store, "a", "b", "gone/c", "d")
+    store.done(rm("gone"))
+    answer_all(mount)
+    assert [end and end.errno for (end,) in ends] == [None, None, errno.ENOENT, None]
+    assert {"a", "b", "d"} <= store.files().keys()
+
+
+@pytest.mark.parametrize("change", [put("file", b"theirs"), rm("file")])
+def test_a_file_changes_while_its_write_waits(store: Store, change: Any) -> None:
+    """The write is repeated, and does not wait for a further change of the tree."""
+    mount, ends = writing(store, "a", "b", "file")
+    store.done(change)
+    answer_all(mount)
+    assert (ends, store.files()["file"]) == ([[None]] * 3, b"file")
+
+
+@pytest.mark.parametrize(("path", "size"), [("large", SMALL_BYTES + 1), ("corosync.conf", 1)])
+def test_other_changes_neither_wait_nor_overtake(store: Store, path: str, size: int) -> None:
+    mount, _ = writing(store, "a", "b")
+    begun(mount, mount.save(9, path, bytes(size)), 9)
+    assert sent(mount) == [["a"], ["b"], [path]]
+
+
+@pytest.mark.parametrize("failure", [Failure(errno.ETIMEDOUT), Failure(errno.ENOSPC, unsure=True)])
+def test_an_unknown_outcome_concerns_only_what_was_sent(store: Store, failure: Failure) -> None:
+    """A batch that may have been applied is not sent again, and the writes behind it do not wait as long again."""
+    mount, ends = writing(store, "a", "b", "c")
+    assert mount.held is not None
+    mount.answer(mount.held.pop())
+    ends.append(begun(mount, mount.save(9, "d", b"d"), 9))
+    mount.system.on_changed(mount.held.pop().token, failure)
+    mount.pump()
+    assert [end and end.errno for (end,) in ends] == [None, errno.ETIMEDOUT, errno.ETIMEDOUT, errno.EROFS]
+    assert mount.held == []
+
+
+def test_a_batch_fits_into_a_transaction(store: Store) -> None:
+    mount, _ = writing(store, *map(str, range(MAX_WRITES + 2)))
+    assert [len(paths) for paths in sent(mount)] == [1, MAX_WRITES]
+    assert MAX_WRITES * (SMALL_BYTES + PATH_BYTES + 100) < INLINE_BYTES
