@@ -14,7 +14,7 @@ from bench.arguments import Options
 from bench.cluster import Cluster
 from bench.contest import Figures
 from bench.filling import WIDE
-from bench.mount import files, recorded
+from bench.mount import bare, files, recorded
 from bench.mount.mounts import Mounts
 from bench.place import Trouble
 from bench.summary import OURS
@@ -23,6 +23,8 @@ from bench.usage import Usage
 CREATE, READ, READ_OPEN = "create 1 kB", "open, read 1 kB, close", "read 1 kB of an open file"
 FIRST_READ = "read for the first time"
 """The kernel's page cache does not contain the file yet."""
+REPLACE_FIXED = "replace by rename from a fixed name"
+"""The name could be a lock, so the cluster decides its creation (docs/mount.md, "Temporary files")."""
 LISTED = 10_000
 LIST, STAT = "list 10,000 files", "list 10,000 files with their attributes"
 ON_DISK = "written to disk for 100 B"
@@ -68,7 +70,7 @@ class Round:
 
 
 def _small(at: Round) -> None:
-    """Create and read 1 kB, and measure the same on the disk and in memory."""
+    """Create and read 1 kB, and measure the same on the disk and on a FUSE file system that does no work."""
     here, data, count = at.directory("small"), os.urandom(_KB), max(1, at.options.samples // 8)
     at.times(CREATE, files.timed(lambda turn: files.write(here / f"{turn}", data), count))
     at.recorded(CREATE, recorded.CREATE_1_KB)
@@ -78,9 +80,8 @@ def _small(at: Round) -> None:
     files.read(file)
     at.times(READ, files.timed(lambda _: files.read(file), at.options.samples))
     at.recorded(READ, recorded.READ_1_KB)
-    with files.scratch(files.MEMORY) as memory:
-        files.write(memory / "0", data)
-        at.times(READ, files.timed(lambda _: files.read(memory / "0"), at.options.samples), "floor")
+    with files.scratch(at.options.directory) as place, bare.mounted(place) as idle:
+        at.times(READ, files.timed(lambda _: files.read(idle), at.options.samples), "floor")
     with file.open("rb", buffering=0) as opened:
         took = files.timed(lambda _: os.pread(opened.fileno(), files.AT_ONCE, 0), at.options.samples)
     at.times(READ_OPEN, took)
@@ -110,6 +111,7 @@ _OPERATIONS: dict[str, Callable[[Path, bytes], object]] = {
     recorded.OVERWRITE: partial(files.write, flags=os.O_WRONLY),
     recorded.TRUNCATE: files.write,
     recorded.REPLACE: files.replace,
+    REPLACE_FIXED: partial(files.replace, suffix=".new"),
     FIRST_READ: lambda path, _: files.read(path),
     recorded.READ: lambda path, _: files.read(path),
     recorded.READ_STEPS: lambda path, _: files.read(path, 4096),

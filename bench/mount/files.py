@@ -1,4 +1,4 @@
-"""Provides file operations as programs use them, and measures them on a mount, a disk or in memory."""
+"""Provides file operations as programs use them, and measures them on a mount or a disk."""
 
 from __future__ import annotations
 
@@ -16,8 +16,6 @@ NEW = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
 """The flags with which a shell, cp and Python's open(path, "w") open a file."""
 AT_ONCE = 1 << 20
 """Bytes requested by one read."""
-MEMORY = Path("/dev/shm")
-"""A tmpfs, on every Linux with glibc."""
 
 
 @contextlib.contextmanager
@@ -49,9 +47,12 @@ def write(path: Path, data: bytes, flags: int = NEW, sync: bool = False) -> None
         os.close(descriptor)
 
 
-def replace(path: Path, data: bytes, sync: bool = False) -> None:
-    """Replace a file: write a new one beside it, opened as by mkstemp(3), and rename it."""
-    beside = path.with_name(f"{path.name}.new")
+def replace(path: Path, data: bytes, sync: bool = False, suffix: str = "") -> None:
+    """Replace a file: create a new one beside it with O_EXCL, write it and rename it.
+
+    suffix: the end of the new file's name. By default, it has the process id, as with Proxmox VE's programs.
+    """
+    beside = path.with_name(path.name + (suffix or f".tmp.{os.getpid()}"))
     write(beside, data, os.O_WRONLY | os.O_CREAT | os.O_EXCL, sync)
     beside.rename(path)
 

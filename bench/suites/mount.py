@@ -31,8 +31,8 @@ def run(options: Options, report: Report) -> None:
     found.print_table(
         "Files of the mounted tree",
         "Data is on disk on a majority when close returns. pmxcfs: recorded elsewhere, and not synced. "
-        "Floor: the same operations on the disk, synced, or in memory. Written to disk: by each daemon; the kernel "
-        "counts whole pages.",
+        "Floor: the same operations on the disk, synced; for reading, a FUSE file system that does no work. Written to "
+        "disk: by each daemon; the kernel counts whole pages.",
     )
 
 
