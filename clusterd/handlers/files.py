@@ -134,6 +134,22 @@ class LocalFiles:
         outcome = await self._run(operation_id, Kind.RENAME, path, to=to)
         return {"path": to, "revision": revision_of(outcome)}
 
+    def start_transaction(
+        self, conditions: list[tuple[str, int]], parts: list[Part], operation_id: str
+    ) -> LaterAnswer | Coroutine[None, None, Done]:
+        """Start `transaction`. Ordinary changes with little data need no task."""
+        if all(isinstance(part.data, bytes) and len(part.data) <= INLINE_BYTES for part in parts):
+            ident = parse_operation_id(operation_id)
+            operation = transaction(parts, conditions, ident.id)
+            operation.since = ident.since
+            operation = whole_move(self._node.replica.state, operation)
+            if (
+                not may_change_config(operation)
+                and (later := self.proposals.start(operation, ident, _done)) is not None
+            ):
+                return later
+        return self.transaction(conditions, parts, operation_id)
+
     async def transaction(self, conditions: list[tuple[str, int]], parts: list[Part], operation_id: str) -> Done:
         """Carry out all parts in order, or none of them.
 
@@ -147,7 +163,7 @@ class LocalFiles:
             operation = transaction(parts, conditions, ident.id)
             operation.since = ident.since
             outcome = await self._changes.run(whole_move(self._node.replica.state, operation), ident)
-        return {"revision": revision_of(outcome), "durable_on": sorted(outcome.durable_on)}
+        return _done(outcome)
 
     async def _run(
         self,
@@ -290,6 +306,10 @@ def _entry(entry: TreeEntry) -> Entry:
         "mtime": entry.mtime / 1e9,
         "writer": entry.writer,
     }
+
+
+def _done(outcome: Outcome) -> Done:
+    return {"revision": revision_of(outcome), "durable_on": sorted(outcome.durable_on)}
 
 
 def _written(path: str, size: int, outcome: Outcome) -> Written:

@@ -50,6 +50,12 @@ def _ping(node: NodeHandlers, _: ask.NoArguments) -> status.Pong:
     return {"contract": CONTRACT, "version": node.version, "log_index": node.log_index}
 
 
+def _transaction(node: NodeHandlers, asked: ask.Transaction, client: Client) -> object:
+    """Make several changes, after the client's earlier ones."""
+    run = node.files.transaction if client.has_unstarted_requests else node.files.start_transaction
+    return run(list(asked.conditions.items()), asked.parts, asked.operation_id)
+
+
 def _put(node: NodeHandlers, asked: ask.Put, revision: int | None, client: Client) -> object:
     """Write a file, after the client's earlier changes."""
     put = node.files.put if client.has_unstarted_requests else node.files.start_put
@@ -161,9 +167,7 @@ _TABLE: Final = (
     _answer(declared.FS_RM, lambda n, r: n.files.rm(r.path, r.recursive, r.operation_id)),
     _answer(declared.FS_MKDIR, lambda n, r: n.files.mkdir(r.path, r.parents, r.operation_id)),
     _answer(declared.FS_MV, lambda n, r: n.files.mv(r.path, r.to, r.operation_id)),
-    _answer(
-        declared.FS_TRANSACTION, lambda n, r: n.files.transaction(list(r.conditions.items()), r.parts, r.operation_id)
-    ),
+    _answer_to(declared.FS_TRANSACTION, _transaction),
     _answer(declared.FS_CAT, lambda n, r: n.files.cat(r.path, r.linearizable)),
     _answer(declared.FS_FILES, lambda n, r: n.files.read_files(r.paths, r.linearizable)),
     _answer(declared.FS_STAT, lambda n, r: n.files.stat(r.path)),

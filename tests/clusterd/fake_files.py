@@ -173,6 +173,9 @@ class FakeFiles:
         ]
         return Step(True, (), tuple(entries), self.revision)
 
+    def start_transaction(self, conditions: Any, parts: Any, operation_id: str) -> Any:
+        return self.transaction(conditions, parts, operation_id)
+
     async def transaction(self, conditions: Any, parts: Any, operation_id: str) -> Any:
         for path, revision in conditions:
             current = self.tree.get(path, {"revision": 0})["revision"]

@@ -6,6 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from cfs.errors import Conflict
 from cfs.limits import INLINE_BYTES
 from clusterd.control import frames
@@ -46,16 +48,18 @@ async def test_an_abandoned_answer_keeps_nothing() -> None:
     assert not socket.backend.files.proposals._callbacks
 
 
-async def test_a_write_does_not_overtake_earlier_requests(tmp_path: Path) -> None:
+@pytest.mark.parametrize("alone", [True, False])
+async def test_a_write_does_not_overtake_earlier_requests(tmp_path: Path, alone: bool) -> None:
     """Requests that a client sends together are applied in their order."""
     socket = Socket(formed(), 1)
     server = ControlServer(socket.backend, OPERATIONS, str(tmp_path / "s"), SilentLog())
     await server.start()
     _, writer = await asyncio.open_unix_connection(tmp_path / "s")
+    new = {"path": "x", "data": b"new"}
     changes: list[tuple[str, dict[str, Any]]] = [
         ("fs_put", {"path": "x", "data": b"old"}),
         ("fs_rm", {"path": "x"}),
-        ("fs_put", {"path": "x", "data": b"new"}),
+        ("fs_put", new) if alone else ("fs_transaction", {"parts": [{"op": "put", **new}]}),
     ]
     sent = [request(n, name, operation_id=socket.ident(), **more) for n, (name, more) in enumerate(changes)]
     writer.write(b"".join(frames.pack(message) for message in [{"hello": 1, "client": "test"}, *sent]))
