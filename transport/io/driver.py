@@ -21,8 +21,10 @@ from transport.link.events import Address
 _Event = TypeVar("_Event", covariant=True)
 
 
-MIN_SETBACK = 0.010
-"""When a deadline is postponed, the timer is set again only if the postponement exceeds this many seconds."""
+MIN_SETBACK = 0.002
+"""When a deadline is postponed, the timer is set again only if the postponement exceeds this many seconds.
+
+This is less than the time from a skipped ping to the end of an idle token's rest."""
 
 LATE = 0.002
 """Timer delays are reported if they exceed this many seconds."""

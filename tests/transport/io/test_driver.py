@@ -6,10 +6,11 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
+from transport.config import LinkConfig, TotemConfig
 from transport.endpoint import Transmit
 from transport.ids import LinkId
-from transport.io.alarm import clock
-from transport.io.driver import Driver
+from transport.io.alarm import Alarm, clock
+from transport.io.driver import MIN_SETBACK, Driver
 from transport.link.events import Address
 
 TO: Address = ("192.0.2.1", 5405)
@@ -157,15 +158,28 @@ async def test_fires_when_due_and_not_before() -> None:
 async def test_a_deadline_that_moved_back_is_kept() -> None:
     """If the deadline becomes slightly later, the timer fires early and is set again."""
     world = World()
-    world.core.due = clock() + 0.002
+    world.core.due = clock() + 0.005
     world.driver.pump()
-    world.core.due = due = clock() + 0.010
+    world.core.due = due = world.core.due + MIN_SETBACK / 2
     world.driver.pump()
     async with asyncio.timeout(5):
         while not world.core.fired:
             await asyncio.sleep(0.001)
     world.driver.close()
     assert world.core.fired[0] >= due
+
+
+async def test_a_skipped_ping_does_not_wake_the_holder_of_the_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the next ping is skipped, the timer moves to the end of the token's rest, which is only 3 ms later."""
+    settings: list[float] = []
+    monkeypatch.setattr(Alarm, "set", lambda _alarm, when: settings.append(when))
+    world, now = World(), clock()
+    deadlines = [now + LinkConfig(0, 5405).ping_interval, now + TotemConfig().hold]
+    for due in deadlines:
+        world.core.due = due
+        world.driver.pump()
+    world.driver.close()
+    assert settings == deadlines
 
 
 async def test_a_handler_may_close_it() -> None:
