@@ -19,8 +19,8 @@ from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host.log import configure_logging
-from clusterd.host.log_lines import LEVELS
+from clusterd.host.log_lines import LEVELS, open_daemon_log
+from clusterd.host.memory import disable_pydantic_plugins, release_startup_memory
 from clusterd.state.config_files import key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
 
@@ -82,6 +82,7 @@ def _version() -> str:
 
 
 def main(argv: list[str] | None = None) -> int:
+    disable_pydantic_plugins()
     parser = arguments()
     options = parser.parse_args(argv)
     if options.empty_tree and not options.local:
@@ -110,7 +111,7 @@ def main(argv: list[str] | None = None) -> int:
         print(f"{options.config}: valid; this host is {config.name_of(config.me)}, node id {config.me}")
         return 0
 
-    log = configure_logging(options.log_level or ("debug" if config.debug else "info"))
+    log = open_daemon_log(options.log_level or ("debug" if config.debug else "info"))
     for line in config.warnings:
         log.warning(line)
     from clusterd.daemon.daemon import LoadedFiles, Options
@@ -129,7 +130,7 @@ def restore_interrupted_join(options: argparse.Namespace) -> bool:
     from clusterd.setup.undo.unfinished_join import restore_at_start
     from clusterd.state.node_paths import NodePaths
 
-    return restore_at_start(NodePaths(options.config, options.state, options.socket), configure_logging("info").warning)
+    return restore_at_start(NodePaths(options.config, options.state, options.socket), open_daemon_log("info").warning)
 
 
 def run_alone(options: argparse.Namespace) -> int:
@@ -144,7 +145,7 @@ def run_alone(options: argparse.Namespace) -> int:
     def read() -> ClusterConfig:
         return read_config(options.config, options.state, options.node)
 
-    log = configure_logging(options.log_level or "info")
+    log = open_daemon_log(options.log_level or "info")
     try:
         local.check_owner(options.state)
         config, assumed, guessed = local.find_config(read, options.state, options.node, socket.gethostname(), log)
@@ -176,6 +177,7 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
 
     def ready() -> None:
         if wiring.local is None:  # local mode has no ring whose deadlines must be met
+            release_startup_memory()
             lock_memory(log)
             if config.realtime:
                 schedule_realtime(log)

@@ -21,12 +21,16 @@ from typing import Any
 
 from native.rewrite import ReplacedMethods, rewrite_source
 
-FLAGS = ("-O1", "-fPIC", "-fwrapv", "-DNDEBUG", "-w")  # -O2 takes twice as long to compile, and the result is no faster
+FLAGS = ("-O1", "-fPIC", "-fvisibility=hidden", "-fwrapv", "-DNDEBUG", "-w")
+"""-O2 takes twice as long to compile, and is no faster. -Os is smaller, but slower. Hidden symbols need no tables."""
 SETTINGS = """[mypy]
 namespace_packages = True
 explicit_package_bases = True
 """
-ENTRY = "__attribute__((optimize(0))) "  # this code is long, runs once at import, and need not be fast
+ENTRY = '__attribute__((optimize(0), section("startup"))) '
+"""Marks code that is long, runs once at import, and need not be fast. Its section follows all other code."""
+EXPORT_STARTUP = "-Wl,--defsym=startup_code=__start_startup"
+"""Exports the address of that section, so that the daemon need not keep it in memory (clusterd/host/memory.py)."""
 
 
 def compile_copy(
@@ -91,7 +95,8 @@ def _unhurried(text: str) -> str:
 
 def _link(extension: Any, objects: list[str]) -> None:
     path = Path(*extension.name.split(".")).with_suffix(sysconfig.get_config_var("EXT_SUFFIX"))
-    _cc("-shared", *objects, "-o", str(path))
+    exports = [EXPORT_STARTUP] if extension.name.endswith("__mypyc") else []  # the others only load that library
+    _cc("-shared", *exports, *objects, "-o", str(path))
 
 
 def _cc(*arguments: str) -> None:

@@ -6,6 +6,7 @@ first on its path uses it. Compiled code behaves like pure Python and takes abou
 
 from __future__ import annotations
 
+import compileall
 import os
 import sys
 from pathlib import Path
@@ -47,6 +48,8 @@ def main(folder: Path) -> None:
     """Create the copy. Raises SystemExit (see `compile_copy`)."""
     link_data(folder)
     compile_copy(ROOT, folder, sources(), compiled())
+    for package in PACKAGES:  # as in an installation; compiling at each start would leave the heap larger
+        compileall.compile_dir(folder / package, quiet=1)
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ Entropy = Callable[[int], bytes]
 
 
 class Log(Protocol):
-    """The logger passed to a core. The daemon uses structlog, and the simulator has its own logger."""
+    """The logger passed to a core. The daemon and the simulator each have their own."""
 
     def debug(self, event: str, **fields: Any) -> Any: ...
     def info(self, event: str, **fields: Any) -> Any: ...

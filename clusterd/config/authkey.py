@@ -12,7 +12,6 @@ import stat
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from transport.errors import ClusterError
 
@@ -69,4 +68,4 @@ def make_authkey(path: Path, mode: int = 0o600) -> None:
 
 def public_half(private: bytes) -> bytes:
     key = X25519PrivateKey.from_private_bytes(private)
-    return key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
+    return key.public_key().public_bytes_raw()

@@ -87,7 +87,8 @@ _Debug = Annotated[str, one_of("Invalid value for debug", "on", "off", "trace", 
 class SectionModel(BaseModel):
     """A section and its keys. Keys without a field are unknown to both clusterd and corosync."""
 
-    model_config = ConfigDict(extra="allow", frozen=True)
+    # Validators are built at first use, so that the daemon can disable the search for plugins before that.
+    model_config = ConfigDict(extra="allow", frozen=True, defer_build=True)
     prefix: ClassVar[str] = "\n"
     """All keys that begin with this text are known."""
 

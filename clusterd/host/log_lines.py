@@ -4,8 +4,8 @@ The journal adds the time and stores the priority separately, so its lines have 
 On stderr, a line starts with the local time and the level. The sentence is complete without the keys, which make the
 log searchable.
 
-This module needs only the standard library, for services that have to stay small. The other services use structlog,
-with the same lines (log.py).
+This module needs only the standard library, for services that have to stay small: the daemon and the arbiter. The
+other services use structlog, with the same lines (log.py).
 """
 
 from __future__ import annotations
@@ -76,10 +76,17 @@ class LineLog:
         stream = stream or sys.stderr
         self._journal = is_journal(stream)
         self._stream = SafeStream(stream)
-        self._minimum = LEVELS.index(level)
+        self._minimum = self._usual = LEVELS.index(level)
+        self.is_debugging = level == "debug"
+
+    def set_debug(self, on: bool) -> None:
+        """Enable all levels, or restore the level that was set at startup."""
+        self.is_debugging = on
+        self._minimum = 0 if on else self._usual
 
     def debug(self, event: str, **fields: Any) -> None:
-        self._write("debug", event, fields)
+        if not self._minimum:
+            self._write("debug", event, fields)
 
     def info(self, event: str, **fields: Any) -> None:
         self._write("info", event, fields)
@@ -95,3 +102,14 @@ class LineLog:
             time = dt.datetime.now().strftime(TIME_FORMAT)
             self._stream.write(format_line(level, time, event, fields, self._journal) + "\n")
             self._stream.flush()
+
+
+daemon_log: LineLog
+"""The log of the daemon, whose level clients can change. Set by `open_daemon_log`."""
+
+
+def open_daemon_log(level: str, stream: TextIO | None = None) -> LineLog:
+    """Create the log of the daemon. level: one of LEVELS."""
+    global daemon_log
+    daemon_log = LineLog(level, stream)
+    return daemon_log

@@ -13,6 +13,7 @@ import os
 import resource
 import threading
 
+from clusterd.host.memory import find_ring_code
 from transport.core import Log
 
 # ONFAULT locks the pages of a thread's 8 MiB stack only when they are used.
@@ -76,6 +77,8 @@ def lock_memory(log: Log) -> bool:
     if libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT) != 0:
         log.info(f"memory not locked: {os.strerror(ctypes.get_errno())}")
         return False
+    for code in find_ring_code():  # including what has not run yet, such as the handling of a lost token
+        libc.mlock(*code.as_arguments())
     log.debug("memory locked")
     return True
 
