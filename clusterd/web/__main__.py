@@ -27,6 +27,7 @@ from clusterd.handlers.certificate_paths import CONFIGURATION, certificate_path
 from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
 from clusterd.host.log_lines import add_level_option
+from clusterd.host.memory import release_startup_memory
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
 from clusterd.setup import discovery
@@ -95,12 +96,13 @@ async def serve(listening: limits.LimitedSocket, path: str, log: Log) -> int:
         following = loop.create_task(changes.follow())
         app = make_app(all_routes(path, client, changes, listening.admit), identity.is_own_name)
         server = Server(app, identity)
+        release_startup_memory()
         notify.ready("listening")
         log.info(f"listening on port {port}")
         serving = loop.create_task(server.serve_with_certificate(listening))
         await asyncio.wait([serving, loop.create_task(stop.wait())], return_when=asyncio.FIRST_COMPLETED)
         notify.stopping("stopping")
-        server.should_exit = True
+        server.stop()
         await serving
         for task in (renewing, following):
             task.cancel()
@@ -175,6 +177,7 @@ class Server(uvicorn.Server):
         config.load()
         config.ssl = identity.context
         self._identity = identity
+        self._stopping = asyncio.Event()
         logging.getLogger("uvicorn").setLevel(logging.ERROR)  # uvicorn logs a warning for every malformed request
         super().__init__(config)
 
@@ -183,6 +186,15 @@ class Server(uvicorn.Server):
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._identity.loaded.wait(), _FIRST_CERTIFICATE)
         await self.serve([listening])
+
+    def stop(self) -> None:
+        """Let `serve` close the connections and return."""
+        self.should_exit = True
+        self._stopping.set()
+
+    async def main_loop(self) -> None:
+        """Wait for `stop`. uvicorn's own loop wakes up ten times per second, to check for that and to set the date."""
+        await self._stopping.wait()
 
     @contextlib.contextmanager
     def capture_signals(self) -> Generator[None, None, None]:

@@ -12,6 +12,7 @@ import contextlib
 import socket
 import time
 from collections import Counter
+from email.utils import formatdate
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -107,6 +108,7 @@ class LimitedConnection(H11Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
+        self.server_state.default_headers = [(b"date", formatdate(usegmt=True).encode()), *self.config.encoded_headers]
         self._timer = self.loop.call_later(REQUEST_TIMEOUT, self._close_if_incomplete)
 
     def handle_websocket_upgrade(self, event: Any) -> None:

@@ -42,7 +42,7 @@ async def serve(channel: socket.socket, listening: limits.LimitedSocket) -> None
     writer.write(b"\n")  # ready
     tasks = [asyncio.create_task(one) for one in (server.serve([listening]), root.read(), stop.wait())]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    server.should_exit = True
+    server.stop()
     await tasks[0]
 
 

@@ -50,7 +50,7 @@ async def served(identity: Any) -> AsyncIterator[int]:
     try:
         yield listening.getsockname()[1]
     finally:
-        server.should_exit = True
+        server.stop()
         await serving
 
 

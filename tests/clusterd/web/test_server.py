@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
@@ -54,8 +55,24 @@ async def test_silent_connections_are_closed(monkeypatch: pytest.MonkeyPatch, ca
     finally:
         for _, writing in silent:
             writing.close()
-        server.should_exit = True
+        server.stop()
         await serving
+
+
+async def test_responses_have_the_current_date(monkeypatch: pytest.MonkeyPatch):
+    """No timer sets it, so that an idle service does not wake up."""
+    server: Any = Server(Starlette(), Identity())
+    server.config.ssl = None
+    listening = web.listen("127.0.0.1", 0)
+    serving = asyncio.create_task(server.serve([listening]))
+    for now, date in ((0.0, b"Thu, 01 Jan 1970"), (86400.0, b"Fri, 02 Jan 1970")):
+        monkeypatch.setattr(time, "time", lambda now=now: now)
+        reading, writing = await asyncio.open_connection("127.0.0.1", listening.getsockname()[1])
+        writing.write(b"GET / HTTP/1.1\r\nHost: node\r\n\r\n")
+        assert b"date: " + date in await reading.read()  # reads until the server closes the connection
+        writing.close()
+    server.stop()
+    await serving
 
 
 async def test_websockets_stay_open(monkeypatch: pytest.MonkeyPatch):
@@ -74,7 +91,7 @@ async def test_websockets_stay_open(monkeypatch: pytest.MonkeyPatch):
     serving = asyncio.create_task(server.serve([listening]))
     async with connect(f"ws://127.0.0.1:{listening.getsockname()[1]}", proxy=None) as browser:
         assert await browser.recv() == "still open"
-    server.should_exit = True
+    server.stop()
     await serving
 
 
