@@ -133,6 +133,13 @@ def _jitter(beside: str) -> Budget:
     return Budget(f"delivery in all daemons beside: {beside}, p99.9", what, 5.0)
 
 
+def _idle(process: str, case: str) -> list[Budget]:
+    return [
+        Budget(f"idle {process}, processor", FigureKey("idle", case, "CPU", "value", "%"), 0.5),
+        Budget(f"idle {process}, memory", FigureKey("idle", case, "memory", "value", "MiB"), 50.0),
+    ]
+
+
 def _arbiter(fault: str) -> Budget:
     return Budget(f"two nodes and an arbiter, {fault}", FigureKey("arbiter", fault, "interruption", "value", "s"), 2.0)
 
@@ -183,8 +190,9 @@ BUDGETS: Sequence[Budget] = (
     _jitter("watcher storm"),
     _jitter("100,000 entries"),
     _jitter("full state transfer"),
-    Budget("idle daemon, processor", FigureKey("idle", "3 nodes", "CPU", "value", "%"), 0.5),
-    Budget("idle daemon, memory", FigureKey("idle", "3 nodes", "memory", "value", "MiB"), 50.0),
+    *_idle("daemon", "3 nodes"),
+    *_idle("mount", "clusterd-mount"),
+    *_idle("web service", "clusterd-web"),
     Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), 0.0),
     _mount("create 1 kB, durable", "create 1 kB", 1.0, "pmxcfs"),
     _mount("open, read 1 kB, close", "open, read 1 kB, close", 0.1, "pmxcfs"),
