@@ -47,10 +47,12 @@ def release_startup_memory() -> None:
     memory. Pages that are still needed return from the page cache when they are next used.
     """
     gc.collect()
+    # Another thread may be loading a library, whose mappings still change. Opening a library waits until it is done.
+    earlier = set(_unchanged_mappings())
     libc = ctypes.CDLL(None)
     with contextlib.suppress(AttributeError):  # only glibc has this function
         libc.malloc_trim(0)
-    for mapping in list(_unchanged_mappings()):
+    for mapping in earlier.intersection(_unchanged_mappings()):
         if mapping.size > _SMALL:
             libc.madvise(*mapping.as_arguments(), mmap.MADV_DONTNEED)
 
