@@ -18,11 +18,14 @@ from __future__ import annotations
 import sqlite3
 import struct
 import zlib
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from cfs.io import files
-from cfs.limits import LEVEL, OUTCOMES, Limits
+from cfs.io.background import paced
+from cfs.io.large_rows import insert_in_parts, is_small
+from cfs.limits import INLINE_BYTES, LEVEL, OUTCOMES, Limits
 from cfs.log.records import Lineage, LogPosition
 from cfs.tree.chunked_bytes import ChunkedBytes
 from cfs.tree.digest import DIGEST_BYTES, TreeDigest, decode_entry, encode_entry, encoded_type
@@ -34,6 +37,8 @@ from transport.errors import ClusterError
 
 FORMAT = 1
 _OUTCOME = ID_BYTES + RESULT_BYTES
+_INODE_RANGES = 1024  # a new database is filled in this many ranges of inodes
+_ROWS = 64  # inserted by one statement
 _U32 = struct.Struct("!I")
 _U64 = struct.Struct("!Q")
 _SCHEMA = f"""
@@ -97,20 +102,19 @@ class Database:
         path.chmod(0o600)
         made._sql.execute("PRAGMA journal_mode = MEMORY").fetchall()  # an incomplete new database is never used
         made._sql.executescript(_SCHEMA)
-        entries: dict[str, Entry | None] = dict(image.entries)
         staging: dict[bytes, StagedUpload | None] = dict(image.staging)
-        digest = TreeDigest(image.entries.values()).digest(image.revision)
+        digest = TreeDigest(paced(image.entries.values())).digest(image.revision)
         delta = StateDelta(
             index=image.index,
             revision=image.revision,
             digest=digest,
             limits=image.limits,
-            entries=entries,
+            entries={},
             outcomes=image.outcomes,
             outcomes_after=0,
             staging=staging,
         )
-        made.update(delta, position, lineage)
+        made._commit(_by_inode(image), delta, position, lineage)
         made._sql.execute("PRAGMA journal_mode = TRUNCATE").fetchall()
         files.sync_path(path)
         return made
@@ -121,21 +125,22 @@ class Database:
         If this raises, the database is usually unchanged. If the disk failed at the very end, the update may be
         complete. In either case, it is safe to apply the delta again, alone or merged with later deltas.
         """
+        self._commit((entry for entry in delta.entries.values() if entry is not None), delta, position, lineage)
+
+    def _commit(self, entries: Iterable[Entry], delta: StateDelta, position: LogPosition, lineage: Lineage) -> None:
+        """Write `delta` in one transaction. Delete the rows of its paths, and insert `entries`."""
         sql = self._sql
         sql.execute("BEGIN IMMEDIATE")
         try:
-            sql.executemany("DELETE FROM tree WHERE path = ?", ((path,) for path in delta.entries))
-            entries = [entry for entry in delta.entries.values() if entry is not None]
-            rows = (_row_of(entry, entry.data) for entry in entries if isinstance(entry.data, bytes))
-            sql.executemany("INSERT INTO tree VALUES (?,?,?,?,?,?,?,?)", rows)
-            for entry in entries:
-                if isinstance(entry.data, ChunkedBytes):
-                    self._insert("tree", _row_of(entry, b"")[:-1], entry.data.parts)
+            sql.executemany("DELETE FROM tree WHERE path = ?", ((path,) for path in paced(delta.entries)))
+            self._insert_entries(entries)
             if delta.outcomes:
-                packed = b"".join(ident + result for ident, result in delta.outcomes.items())
+                packed = bytearray()
+                for ident, result in paced(delta.outcomes.items()):
+                    packed += ident + result
                 sql.execute(
                     "INSERT OR REPLACE INTO outcomes VALUES (?,?)",
-                    (delta.index, _add_crc(packed, _U64.pack(delta.index))),
+                    (delta.index, _add_crc(bytes(packed), _U64.pack(delta.index))),
                 )
             sql.execute("DELETE FROM outcomes WHERE last <= ?", (delta.outcomes_after,))
             for ident, staged in delta.staging.items():
@@ -144,7 +149,7 @@ class Database:
                     crc = zlib.crc32(ident + _U64.pack(staged.touched))
                     for chunk in staged.chunks:
                         crc = zlib.crc32(chunk, crc)
-                    self._insert("staging", (ident, staged.touched, crc), staged.chunks)
+                    insert_in_parts(sql, "INSERT", "staging", (ident, staged.touched, crc), ChunkedBytes(staged.chunks))
             self._write_meta(delta, position, lineage)
             sql.execute("COMMIT")
         except BaseException:
@@ -152,23 +157,21 @@ class Database:
                 sql.execute("ROLLBACK")
             raise
 
-    def _insert(self, table: str, row: tuple[object, ...], parts: tuple[bytes, ...]) -> None:
-        """Insert a row whose last column, `data`, is the concatenation of `parts`.
-
-        No other thread can run while SQLite copies bound values, so the parts are written one by one. Cache spilling is
-        disabled until all parts are written; otherwise, SQLite would first write the placeholder zeros to disk.
-        """
-        sql = self._sql
-        sql.execute("PRAGMA cache_spill = 0")
-        try:
-            size = sum(map(len, parts))
-            made = sql.execute(f"INSERT INTO {table} VALUES ({'?,' * len(row)} zeroblob(?))", (*row, size))
-            assert made.lastrowid is not None
-            with sql.blobopen(table, "data", made.lastrowid) as blob:
-                for part in parts:
-                    blob.write(part)
-        finally:
-            sql.execute("PRAGMA cache_spill = 1")
+    def _insert_entries(self, entries: Iterable[Entry]) -> None:
+        """Insert many rows per statement, because SQLite returns the interpreter lock to this thread after each one."""
+        values: list[object] = []
+        rows = size = 0
+        for entry in paced(entries):
+            if not is_small(entry.data):
+                insert_in_parts(self._sql, "INSERT", "tree", _columns_of(entry), entry.data)
+                continue
+            values += *_columns_of(entry), entry.data
+            rows, size = rows + 1, size + entry.size
+            if rows == _ROWS or size >= INLINE_BYTES:
+                self._sql.execute(_insert_statement(rows), values)
+                values, rows, size = [], 0, 0
+        if rows:
+            self._sql.execute(_insert_statement(rows), values)
 
     def _write_meta(self, delta: StateDelta, position: LogPosition, lineage: Lineage) -> None:
         state = Writer().raw(position.encode()).u64(delta.revision).raw(delta.digest).blob(delta.limits.encode())
@@ -247,9 +250,27 @@ class Database:
         self._sql.close()
 
 
-def _row_of(entry: Entry, data: bytes) -> tuple[int, str, int, int, int, int, bytes, bytes]:
+def _insert_statement(rows: int) -> str:
+    """Return the statement that inserts rows into `tree`. With OR FAIL, SQLite needs no journal for the statement."""
+    return "INSERT OR FAIL INTO tree VALUES " + ",".join(["(?,?,?,?,?,?,?,?)"] * rows)
+
+
+def _by_inode(image: StateImage) -> Iterator[Entry]:
+    """Yield the entries roughly in the order of the table, so that SQLite need not return to pages that it has written.
+
+    Sorting them would hold the interpreter lock for too long.
+    """
+    ranges: dict[int, list[Entry]] = {}
+    for entry in paced(image.entries.values()):
+        ranges.setdefault(entry.created * _INODE_RANGES // (image.revision + 1), []).append(entry)
+    for number in sorted(ranges):
+        yield from ranges.pop(number)
+
+
+def _columns_of(entry: Entry) -> tuple[int, str, int, int, int, int, bytes]:
+    """Return the values of an entry's row, except for its data."""
     checksum = entry.digest.to_bytes(DIGEST_BYTES, "big")
-    return entry.created, entry.path, encoded_type(entry), entry.revision, entry.mtime, entry.writer, checksum, data
+    return entry.created, entry.path, encoded_type(entry), entry.revision, entry.mtime, entry.writer, checksum
 
 
 def _entry_of(row: tuple[int, str, int, int, int, int, bytes, bytes]) -> Entry:

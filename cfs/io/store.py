@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cfs.io import files, generations
+from cfs.io.background import lower_priority
 from cfs.io.discarded import DiscardedItem, list_discarded, new_id, quarantine_tail, quarantined_store
 from cfs.io.generations import Generation, Marker
 from cfs.io.opening import open_store
@@ -327,7 +328,8 @@ class Store:
         replaced = old.number if old else (existing[-1] if existing else None)
         number = max([0, *existing, self._marker.generation if self._marker else 0]) + 1
         described = self._describe_old(request, replaced)
-        new = generations.build(self.root, number, request, described, replaced)
+        with lower_priority():
+            new = generations.build(self.root, number, request, described, replaced)
         try:
             generations.activate(self.root, number)
         except BaseException:
@@ -400,7 +402,8 @@ class Store:
 
         def follow() -> None:
             try:
-                generation.database.update(delta, request.position, request.lineage)
+                with lower_priority():
+                    generation.database.update(delta, request.position, request.lineage)
             except Exception as problem:  # any error is passed to the worker
                 self._checkpoint_error = problem
             self._queue.put(_CheckpointDone())

@@ -1,0 +1,51 @@
+"""Keeps long work on a helper thread from delaying the event loop and the appends to the log.
+
+A thread that runs Python code keeps the interpreter lock for 5 ms, and takes it again at each system call of the loop.
+One callback can thus wait ten times in a row. Loops over many items therefore use `paced`. SQLite and the kernel need
+no pauses, because they run without the lock.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TypeVar
+
+_T = TypeVar("_T")
+
+SLICE = 0.0003  # seconds of work between two pauses
+PAUSE = 0.0001  # seconds; enough for a waiting thread to wake up and take the lock
+
+
+def paced(items: Iterable[_T]) -> Iterator[_T]:
+    """Yield the items, and pause whenever the caller has worked on them for SLICE seconds."""
+    pause_at = time.monotonic() + SLICE
+    for item in items:
+        yield item
+        if time.monotonic() >= pause_at:
+            time.sleep(PAUSE)
+            pause_at = time.monotonic() + SLICE
+
+
+@contextmanager
+def lower_priority() -> Iterator[None]:
+    """Run the block one real-time priority lower. Do nothing if this thread has ordinary priority.
+
+    Threads of equal priority take turns of 100 ms. A thread that appends to the log could wait that long for a
+    processor, while it holds the interpreter lock. Ordinary priority would cause the same problem for this thread.
+    """
+    priority = os.sched_getparam(0).sched_priority
+    if priority > 1:
+        _set_priority(priority - 1)
+    try:
+        yield
+    finally:
+        if priority > 1:
+            _set_priority(priority)
+
+
+def _set_priority(priority: int) -> None:
+    with suppress(OSError):  # an operator may have changed the thread's policy
+        os.sched_setparam(0, os.sched_param(priority))
