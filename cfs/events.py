@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from cfs.limits import OUTCOMES
 from cfs.log.disk_requests import DiskRequest
@@ -91,12 +92,12 @@ class TreeChanged:
 class TreeReplaced:
     """A resync has replaced `replica.state` with a different tree. Watchers must start over.
 
-    revision, entries: the previous tree.
+    revision, entries: the previous tree. The receiver of the event may empty `entries`.
     """
 
     reason: str
     revision: int = 0
-    entries: tuple[Entry, ...] = ()
+    entries: Mapping[str, Entry] = field(default_factory=dict)
 
 
 @dataclass(slots=True)

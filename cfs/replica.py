@@ -341,7 +341,7 @@ class Replica(ReplicaView):
             replaced = self._store.on_replaced(error)
             if replaced:
                 reason = "adopted the other nodes' history"
-                self._events.append(TreeReplaced(reason, before.revision, before.all_entries()))
+                self._events.append(TreeReplaced(reason, before.revision, before.snapshot()))
                 self._pending.on_tree_replaced(self.state)
             self._session.on_store_replaced(replaced)
 

@@ -20,6 +20,7 @@ VISITED = 400  # entries or other objects visited or freed per turn
 APPLIED = 60  # small operations applied per turn
 SENT = 16  # maximum number of items per chunk of a transfer
 ARRIVING = 32  # a transfer pauses while this many of its items are in flight, because all may arrive at once
+TRANSFERRED = 48  # small items of a transfer sent per turn; the token's holder receives its own chunks at once
 PAUSE = 0.001  # seconds between two turns, to leave time for the ring
 
 

@@ -16,13 +16,14 @@ import asyncio
 import contextlib
 import sqlite3
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from cfs.events import TreeChanged, TreeReplaced
+from cfs.io.background import lower_priority
 from cfs.io.history_database import HistoryBatch, HistoryDatabase, PastChange
 from cfs.tree.entries import Entry
 from cfs.tree.operations import TreeChange
@@ -114,13 +115,12 @@ class History:
         changes = event.changes
         return HistoryBatch(changes[0].revision, changes[-1].revision, list(event.replaced), _moves_of(event))
 
-    def on_tree_replaced(self, event: TreeReplaced, revision: int, entries: Sequence[Entry]) -> None:
+    def on_tree_replaced(self, event: TreeReplaced, revision: int, entries: Mapping[str, Entry]) -> None:
         """Record the difference between the previous tree and the one that has replaced it."""
         self._write_collected()
         self._revision = revision
-        old = list(event.entries)
         now = int(time.time())
-        self._run(lambda database: database.replace_tree(event.revision, old, revision, entries, now))
+        self._run(lambda database: database.replace_tree(event.revision, event.entries, revision, entries, now))
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -153,12 +153,12 @@ class History:
     # --- reading -------------------------------------------------------------------------------------------------
 
     async def log(
-        self, path: str, live: Sequence[Entry], limit: int, show: Callable[[PastChange], PastChange | None]
+        self, path: str, live: Collection[Entry], limit: int, show: Callable[[PastChange], PastChange | None]
     ) -> list[PastChange]:
         """See HistoryDatabase.log."""
         return await self._read(lambda database: database.log(path, live, limit, show))
 
-    async def at(self, path: str, revision: int, live: Sequence[Entry], after: str) -> tuple[list[Entry], bool]:
+    async def at(self, path: str, revision: int, live: Collection[Entry], after: str) -> tuple[list[Entry], bool]:
         """See HistoryDatabase.at."""
         return await self._read(lambda database: database.at(path, revision, live, after))
 
@@ -197,7 +197,8 @@ class History:
         try:
             if self._database is None:
                 self._database = HistoryDatabase(self._path)
-            return action(self._database)
+            with lower_priority():
+                return action(self._database)
         except _ERRORS as error:
             self._close_database()
             code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)  # Python itself reports invalid UTF-8

@@ -15,14 +15,17 @@ from __future__ import annotations
 
 import shutil
 import sqlite3
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import merge, nsmallest
 from itertools import accumulate, zip_longest
 from pathlib import Path
 
 from cfs.errors import NoSuchEntry
+from cfs.io.background import paced
+from cfs.io.large_rows import insert_in_parts, is_small
 from cfs.tree.entries import DIRECTORY, Entry, ReplacedEntry
+from cfs.tree.entry_table import drain
 from cfs.tree.operations import TreeChange
 from transport.errors import Refused
 
@@ -34,8 +37,9 @@ MAX_BYTES = 240 << 20
 PAGE_BYTES = 8 << 20
 PAGE_ENTRIES = 1000
 _COMMIT_BYTES = 4 << 20  # written or deleted in one transaction, which limits the write-ahead log
+_COMMIT_VERSIONS = 2000  # written in one transaction, and freed at once
 _LAST = 2**63 - 1
-_SORTED = 5000  # entries sorted at once, which blocks all other threads
+_SORTED = 1000  # entries sorted at once, which blocks all other threads
 _SCHEMA = f"""
 PRAGMA user_version = {FORMAT};
 CREATE TABLE versions (id INTEGER PRIMARY KEY, path TEXT NOT NULL, revision INTEGER NOT NULL, until INTEGER NOT NULL,
@@ -158,27 +162,26 @@ class HistoryDatabase:
             self._add_gap(self.revision + 1, revision)
             self._set_revision(revision)
 
-    def replace_tree(self, old_revision: int, old: list[Entry], revision: int, new: Iterable[Entry], now: int) -> None:
+    def replace_tree(
+        self, old_revision: int, old: Mapping[str, Entry], revision: int, new: Mapping[str, Entry], now: int
+    ) -> None:
         """Record that another tree has replaced the old one: all changes in between appear as one step.
 
-        old: the old tree's entries. The list is emptied step by step, because freeing a large tree at once would block
-             all other threads.
+        old: the old tree's entries. They are drained, because freeing a large tree at once would block other threads.
         """
         if revision < self.revision:  # these revisions will be used again, for other changes
             self.resume(revision)
         until = min(old_revision + 1, revision)
-        present = {entry.path: entry for entry in new}
         removed: list[TreeChange] = []
 
         def changed() -> Iterable[ReplacedEntry]:
-            while old:
-                entry = old.pop()
+            for entry in paced(drain(old)):
                 if entry.revision >= until:
                     continue
-                current = present.get(entry.path)
+                current = new.get(entry.path)
                 if current is None:
                     above = entry.path.rpartition("/")[0]
-                    if not above or above in present:
+                    if not above or above in new:
                         removed.append(TreeChange(revision, "rm", entry.path, None, 0, now * 10**9))
                 elif current.digest == entry.digest:
                     continue
@@ -193,29 +196,34 @@ class HistoryDatabase:
 
     def _write_versions(self, replaced: Iterable[ReplacedEntry], now: int) -> None:
         """Write versions in transactions of limited size. An interrupted call can be repeated."""
-        rows: list[tuple[object, ...]] = []
+        versions: list[ReplacedEntry] = []
         size = 0
-        for until, entry in replaced:
-            data = bytes(entry.data)
-            identity = (entry.path, entry.revision, until, entry.type, entry.created)
-            rows.append((*identity, entry.mtime, entry.writer, now, len(data), data))
-            size += len(data)
-            if size >= _COMMIT_BYTES or len(rows) >= 10_000:
-                self._insert_versions(rows, now)
-                rows, size = [], 0
-        if rows:
-            self._insert_versions(rows, now)
+        for version in paced(replaced):
+            versions.append(version)
+            size += version[1].size
+            if size >= _COMMIT_BYTES or len(versions) >= _COMMIT_VERSIONS:
+                self._insert_versions(versions, now)
+                versions, size = [], 0
+        if versions:
+            self._insert_versions(versions, now)
 
-    def _insert_versions(self, rows: list[tuple[object, ...]], now: int) -> None:
+    def _insert_versions(self, versions: list[ReplacedEntry], now: int) -> None:
         with self._sql:
             self._sql.execute("BEGIN")
-            self._sql.executemany("INSERT OR REPLACE INTO versions VALUES (NULL,?,?,?,?,?,?,?,?,?,?)", rows)
+            for until, entry in paced(versions):
+                identity = (None, entry.path, entry.revision, until, entry.type, entry.created)
+                row = (*identity, entry.mtime, entry.writer, now, entry.size)
+                if is_small(entry.data):
+                    sql = "INSERT OR REPLACE INTO versions VALUES (?,?,?,?,?,?,?,?,?,?,?)"
+                    self._sql.execute(sql, (*row, entry.data))
+                else:
+                    insert_in_parts(self._sql, "INSERT OR REPLACE", "versions", row, entry.data)
         self.prune(now)
 
     def _write_moves(self, moves: Sequence[TreeChange], now: int) -> None:
         self._sql.executemany(
             "INSERT INTO moves VALUES (NULL,?,?,?,?,?,?,?)",
-            [(one.revision, one.op, one.path, one.to, one.writer or None, one.time, now) for one in moves],
+            ((one.revision, one.op, one.path, one.to, one.writer or None, one.time, now) for one in paced(moves)),
         )
 
     def _add_gap(self, first: int, last: int) -> None:
@@ -258,7 +266,7 @@ class HistoryDatabase:
     # --- reading -------------------------------------------------------------------------------------------------
 
     def log(
-        self, path: str, live: Sequence[Entry], limit: int, show: Callable[[PastChange], PastChange | None]
+        self, path: str, live: Collection[Entry], limit: int, show: Callable[[PastChange], PastChange | None]
     ) -> list[PastChange]:
         """Return the latest changes to an entry and everything below it, newest first.
 
@@ -285,7 +293,7 @@ class HistoryDatabase:
             change.gap = not complete and self._in_gap(previous.revision + 1 if previous else 0, change.revision)
         return found[:limit]
 
-    def _changes(self, path: str, live: Sequence[Entry], upper: int) -> Iterator[PastChange]:
+    def _changes(self, path: str, live: Collection[Entry], upper: int) -> Iterator[PastChange]:
         """Yield the changes before revision `upper` that affected `path` or anything below it, newest first."""
         below, values = _subtree("path", path)
         order = "revision" if not path else "+revision"  # the + keeps SQLite from reading everything by revision
@@ -294,7 +302,7 @@ class HistoryDatabase:
         old = self._sql.execute(f"{sql} ORDER BY {order} DESC", (*values, upper))
         current = [
             (one.revision, one.path, one.type, one.created, one.mtime, one.writer, one.size, 0)
-            for one in live
+            for one in paced(live)
             if one.revision < upper and _is_below(one.path, path)
         ]
         at_target, _ = _subtree("target", path)
@@ -304,9 +312,9 @@ class HistoryDatabase:
         moves = self._sql.execute(
             f"{sql} AND revision < ? ORDER BY revision DESC, id", (*values, *values, *above, upper)
         )
-        sizes: dict[tuple[int, str | None], int] = {(row[0], row[1]): row[6] for row in current}
+        sizes: dict[tuple[int, str | None], int] = {(row[0], row[1]): row[6] for row in paced(current)}
         parts = (current[start : start + _SORTED] for start in range(0, len(current), _SORTED))
-        versions = merge(old, *(sorted(part, reverse=True) for part in parts), key=lambda row: -row[0])
+        versions = merge(old, *(sorted(part, reverse=True) for part in paced(parts)), key=lambda row: -row[0])
         arrived: tuple[int, str | None] = (0, None)
         for row in merge(moves, versions, key=lambda row: -row[0]):  # for the same revision, the move comes first
             if len(row) == 6:
@@ -340,7 +348,7 @@ class HistoryDatabase:
         sql = "SELECT 1 FROM gaps WHERE last >= ? AND first <= ? LIMIT 1"
         return self._sql.execute(sql, (first, last)).fetchone() is not None
 
-    def at(self, path: str, revision: int, live: Sequence[Entry], after: str = "") -> tuple[list[Entry], bool]:
+    def at(self, path: str, revision: int, live: Collection[Entry], after: str = "") -> tuple[list[Entry], bool]:
         """Return an entry and everything below it as they were at a revision, sorted by path, and True if more follow.
 
         If the entry had another name then, it is returned with that name.
@@ -365,7 +373,7 @@ class HistoryDatabase:
         if not found:
             raise NoSuchEntry(f"{path}: did not exist at revision {revision}")
         taken, size = list[Entry](), 0
-        for each in nsmallest(PAGE_ENTRIES + 1, (one for one in found if one > after)):
+        for each in nsmallest(PAGE_ENTRIES + 1, (one for one in paced(found) if one > after)):
             entry = found[each]
             if isinstance(entry, int):
                 sql = "SELECT path, type, data, revision, created, mtime, writer, 0 FROM versions WHERE id = ?"
@@ -376,15 +384,15 @@ class HistoryDatabase:
             taken.append(entry)
         return taken, False
 
-    def _find(self, path: str, revision: int, live: Sequence[Entry]) -> dict[str, int | Entry]:
+    def _find(self, path: str, revision: int, live: Collection[Entry]) -> dict[str, int | Entry]:
         """Return path -> row id or current entry, for everything that was at or below `path` at a revision."""
         below, values = _subtree("path", path)
         sql = f"SELECT path, id FROM versions WHERE {below} AND revision <= ? AND until > ? ORDER BY id"
         found: dict[str, int | Entry] = dict(self._sql.execute(sql, (*values, revision, revision)))
-        found |= {one.path: one for one in live if one.revision <= revision and _is_below(one.path, path)}
+        found |= {one.path: one for one in paced(live) if one.revision <= revision and _is_below(one.path, path)}
         return found
 
-    def _lacks_versions(self, path: str, revision: int, found: Collection[str], live: Sequence[Entry]) -> bool:
+    def _lacks_versions(self, path: str, revision: int, found: Collection[str], live: Collection[Entry]) -> bool:
         """Return True if anything at or below `path` existed at a revision but is not in `found`.
 
         A later version shows when the entry was created. An entry that was moved may have had another path then.
@@ -392,7 +400,9 @@ class HistoryDatabase:
         below, values = _subtree("path", path)
         sql = f"SELECT path FROM versions WHERE {below} AND revision > ? AND created <= ?"
         existed = {row[0] for row in self._sql.execute(sql, (*values, revision, revision))}
-        existed |= {one.path for one in live if one.created <= revision < one.revision and _is_below(one.path, path)}
+        existed |= {
+            one.path for one in paced(live) if one.created <= revision < one.revision and _is_below(one.path, path)
+        }
         existed.difference_update(found)
         if not existed:
             return False

@@ -30,6 +30,7 @@ from cfs.log.records import (
 )
 from cfs.replication.messages import Health, Report
 from cfs.replication.transfer_receive import ReceivedTransfer
+from cfs.tree.entry_table import drain
 from cfs.tree.operations import ApplyResult, Kind, Operation
 from cfs.tree.scrub import Scrubber
 from cfs.tree.state import TreeState
@@ -40,6 +41,7 @@ from transport.errors import WireError
 from transport.ids import NodeId, RingId
 
 BYTES_PER_OPERATION = 8192  # bytes of data that cost as much to apply as one small operation
+_COMPACTED = 64  # a full log loses one in this many records at once; freeing half of them would take milliseconds
 
 _QUARANTINE_HINT = "which the other nodes do not have: list them with `clusterctl fs discarded`"
 AppliedCallback = Callable[[Operation, ApplyResult, int], None]  # called for each applied operation, with its log index
@@ -229,10 +231,12 @@ class LocalStore:
         return 1 + len(record.body) / BYTES_PER_OPERATION + removed / 4
 
     def _compact(self) -> None:
+        """Drop the oldest applied records while the log exceeds a limit."""
         log, settings = self.log, self._settings
-        behind = self.state.index - log.base.index
-        if log.size > settings.retain_bytes or behind > settings.retain_records:
-            log.compact(log.base.index + max(1, behind // 2))
+        while (behind := self.state.index - log.base.index) > 0:
+            if log.size <= settings.retain_bytes and behind <= settings.retain_records:
+                return
+            log.compact(log.base.index + max(1, behind // _COMPACTED))
 
     def append_recovery(self, epoch: EpochRecord, data_set: DataSet) -> None:
         """Append the two records of a recovery, and commit the whole log (cfs/replication/manual_recovery.py)."""
@@ -292,11 +296,11 @@ class LocalStore:
         """Build a received state in memory. Return a function that requests the replacement on disk.
 
         The function takes the current time. `on_replaced` completes the replacement. Raises WireError or ValueError if
-        the state is invalid.
+        the state is invalid. The entries are removed from `received`.
         """
         image = received.image
         assert image is not None
-        tree = yield from Tree.build(image.revision, image.entries.values())
+        tree = yield from Tree.build(image.revision, drain(image.entries))
         state = TreeState(image, tree=tree, window=self._settings.outcomes)
         if state.digest() != received.digest:
             raise WireError("the digest of the received tree does not match the sender's")
@@ -363,7 +367,10 @@ class LocalStore:
 
     def free_garbage(self) -> None:
         """Free some of the dropped objects. Freeing a whole store at once would take as long as building it."""
-        del self._garbage[-turns.VISITED :]
+        freed = 0
+        while self._garbage and freed < turns.VISITED:
+            one = self._garbage.pop()
+            freed += 1 + (len(one) if isinstance(one, (dict, set)) else 0)
 
     # --- checkpoints ---------------------------------------------------------------------------------------------
 

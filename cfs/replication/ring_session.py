@@ -28,6 +28,7 @@ from cfs.replication.primary import Primary
 from cfs.replication.readiness import Readiness
 from cfs.replication.voters import DataSetProposer, is_next_version
 from cfs.replication.witness import QuorumDevice
+from cfs.tree import scrub
 from cfs.tree.operations import ID_BYTES, Kind, Operation
 from transport.core import Log as Logger
 from transport.core import earliest
@@ -91,6 +92,7 @@ class RingSession:
         self._reported = False
         self._claimed: int | None = None
         self._unclaimed: deque[tuple[int, NodeId]] = deque(maxlen=_MAX_UNCLAIMED)  # where other members' writes end
+        self._scrubs_left = 0  # parts of the tree to check in the next turns
         self._comparison = TreeComparison(self.me, primary, self._store, self._send, now)
         self._start_attempt()
 
@@ -133,10 +135,12 @@ class RingSession:
     @property
     def busy(self) -> bool:
         """True if there is incremental work to do."""
-        return self.catchup.busy and not self.closed
+        return (self.catchup.busy or self._scrubs_left > 0) and not self.closed
 
     def run_turn(self, now: float) -> None:
         """Run one turn of the incremental work (cfs/turns.py)."""
+        if self._scrubs_left:
+            self._scrub_memory()
         if self.catchup.complete:
             self._append_kept()
         else:
@@ -169,6 +173,7 @@ class RingSession:
                     self.device.on_barrier(message.number)
             case wire.Compare():
                 self._comparison.on_compare(sender, self.catchup.whole, self._store.log.end.index, now)
+                self._scrubs_left = scrub.PARTS
                 self._scrub_memory()
             case wire.Tree():
                 self._on_different_trees(self._comparison.on_tree(sender, message))
@@ -230,9 +235,11 @@ class RingSession:
         A node that finds corruption need not compare its tree with those of other members. It resyncs if another member
         is ready.
         """
+        self._scrubs_left -= 1
         path = self._store.scrub() if self.catchup.whole else None
         if path is None:
             return
+        self._scrubs_left = 0
         what = f"{path} is corrupt in memory: this host's memory may be faulty"
         if self.primary.ready - {self.me}:
             self._store.mark_lost(self._store.log.end, what)

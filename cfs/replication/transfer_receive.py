@@ -17,6 +17,7 @@ from cfs.replication.messages import HAVE_BYTES, MAX_HAVE, Chunk, Have, Need, St
 from cfs.replication.transfer_send import ITEM, MAX_ITEM, OUTCOME_BYTES, Item, expects_have, short_digest
 from cfs.tree.digest import DIGEST_BYTES, bucket_of, decode_entry
 from cfs.tree.entries import Entry, StagedUpload, StateImage
+from cfs.tree.entry_table import EntryTable
 from cfs.tree.operations import ID_BYTES, Code, Result
 from cfs.tree.paths import check_path
 from cfs.tree.state import TreeState
@@ -110,12 +111,12 @@ class TransferReceiver:
         self._staged = 0
         self._upload: _Upload | None = None
         self._end: tuple[LogPosition, int, bytes] | None = None
-        self._entries: dict[str, Entry] = {}
+        self._entries = EntryTable()
         self._bytes = 0
         self._by_digest: dict[bytes, str] = {}
         self._have_pending = start.differing is not None and expects_have(need)
         if self._have_pending:
-            self._entries = state.image().entries
+            self._entries = state.snapshot()
             self._bytes = state.data_bytes
 
     @property
@@ -126,7 +127,7 @@ class TransferReceiver:
     def make_have(self) -> Turns[Have]:
         """Build the HAVE message that answers START."""
         buckets = frozenset(self.start.differing or ())
-        rest: dict[str, Entry] = {}
+        rest = EntryTable()
         rest_bytes = 0
         for count, entry in enumerate(self._entries.values(), 1):
             if bucket_of(entry.path) in buckets:
@@ -208,7 +209,7 @@ class TransferReceiver:
     def _receive_entry(self, entry: Entry) -> None:
         if check_path(entry.path, CEILINGS.depth) is not Code.OK:
             raise WireError(f"transfer: {entry.path!r} is not a valid path")
-        old = self._entries.get(entry.path)
+        old = self._entries.find(entry.path)
         self._entries[entry.path] = entry
         self._bytes += entry.size - (old.size if old else 0)
         if self._bytes > CEILINGS.total_bytes or len(self._entries) > CEILINGS.entries:

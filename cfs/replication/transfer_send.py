@@ -7,8 +7,8 @@ differ. Outcomes, uploads and the subsequent log records follow. The member itse
 after START is delivered.
 
 At most MAX_OUTSTANDING bytes are in flight at a time, so a transfer never saturates the ring. The number of entries in
-flight is also limited, because the receiver must process them quickly. cfs/replication/transfer_receive.py implements
-the receiving side. See docs/protocol-store.md, "Transfer".
+flight and per turn is also limited, because all members must process them quickly.
+cfs/replication/transfer_receive.py implements the receiving side. See docs/protocol-store.md, "Transfer".
 
 An item consists of a u32 length, a u8 kind and a body:
 
@@ -36,6 +36,7 @@ from cfs.log.records import MAX_LINEAGE, LogPosition, LogRecord
 from cfs.replication.messages import CHUNK_BYTES, HAVE_BYTES, Chunk, Have, Need, Start
 from cfs.tree.digest import DIGEST_BYTES, MAX_ENTRY, bucket_of, encode_entry
 from cfs.tree.entries import Entry, StateImage
+from cfs.tree.entry_table import drain
 from cfs.tree.operations import ID_BYTES, RESULT_BYTES
 from cfs.tree.state import TreeState
 from transport.codec import Writer
@@ -44,7 +45,8 @@ MAX_OUTSTANDING = 256 << 10
 MAX_ITEM = max(MAX_ENTRY, MAX_LINEAGE) + 4096
 ITEM = struct.Struct("!IB")
 OUTCOME_BYTES = ID_BYTES + RESULT_BYTES
-_BATCH = 1024  # outcomes or dropped digests per item
+_BYTES_PER_ITEM = 1024  # bytes that cost as much to transfer as one small item
+_BATCH = 16  # outcomes or dropped digests per item
 
 
 class Item(IntEnum):
@@ -93,8 +95,9 @@ class TransferSender:
         self._buffer = bytearray()
         self._buffered_items = 0  # number of items in the next chunk so far
         self._done = False
+        self._cost = 0  # of the chunks of this turn, measured in small items
         self._have: set[bytes] = set()
-        self.paused = False  # True if the turn ended without an item to send; call `resume` in the next turn
+        self.paused = False  # True if the turn has ended; call `resume` in the next turn
         end = (log.end, committed, bytes(DIGEST_BYTES))
         if start.differing is None:
             self._ready = True
@@ -123,7 +126,7 @@ class TransferSender:
 
     def resume(self) -> None:
         """Resume sending in a new turn."""
-        self.paused = False
+        self.paused, self._cost = False, 0
 
     def next_chunk(self) -> Chunk | None:
         """Return the next chunk to send now, or None."""
@@ -148,6 +151,8 @@ class TransferSender:
         del self._buffer[:CHUNK_BYTES]
         self._done = self._done and not self._buffer
         self._in_flight.append(self._buffered_items)
+        self._cost += self._buffered_items + len(data) // _BYTES_PER_ITEM
+        self.paused = self._cost >= turns.TRANSFERRED and not self._done
         self._buffered_items = 0
         self._place += 1
         return Chunk(self.start.number, self._place, self._done, data)
@@ -167,7 +172,7 @@ class TransferSender:
     ) -> _Items:
         yield Item.HEAD, head
         have = self._have  # digests that remain at the end are not in this node's tree
-        for count, entry in enumerate(image.entries.values(), 1):
+        for count, entry in enumerate(drain(image.entries), 1):
             if not count % turns.VISITED:
                 yield None
             if bucket_of(entry.path) not in differing:

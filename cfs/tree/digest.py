@@ -118,7 +118,7 @@ def decode_entry(data: bytes | memoryview) -> Entry:
 
 def bucket_of(path: str) -> int:
     """Return the bucket of a path, 0 to 255. It is the same on every node and in every process."""
-    return zlib.crc32(path.encode()) & (BUCKETS - 1)
+    return zlib.crc32(path.encode("utf-8", "surrogatepass")) & (BUCKETS - 1)
 
 
 class TreeDigest:

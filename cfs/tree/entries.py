@@ -6,6 +6,7 @@ live state and be passed to another thread.
 
 from __future__ import annotations
 
+from collections.abc import MutableMapping
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -82,7 +83,7 @@ class StateImage:
     index: int = 0
     revision: int = 0
     limits: Limits = field(default_factory=Limits)
-    entries: dict[str, Entry] = field(default_factory=dict)
+    entries: MutableMapping[str, Entry] = field(default_factory=dict)
     outcomes: dict[bytes, bytes] = field(default_factory=dict)
     staging: dict[bytes, StagedUpload] = field(default_factory=dict)
 
@@ -154,7 +155,7 @@ def expired_outcomes(outcomes: dict[bytes, bytes], after: int) -> list[bytes]:
     return found
 
 
-def _apply_changes(base: dict[_K, _V], changes: dict[_K, _V | None]) -> None:
+def _apply_changes(base: MutableMapping[_K, _V], changes: dict[_K, _V | None]) -> None:
     for key, value in changes.items():
         if value is None:
             base.pop(key, None)

@@ -8,26 +8,29 @@ has since flipped in memory (docs/promises.md, S4 and S6).
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
-from cfs.tree.digest import entry_digest
+from cfs.tree.digest import BUCKETS, entry_digest
 from cfs.tree.entries import Entry
+from cfs.tree.entry_table import EntryTable
 
-PART_ENTRIES = 400  # maximum entries checked by one call, which takes about a millisecond
-PART_BYTES = 1 << 20  # bytes at which one call stops
+PARTS = 4  # calls after each comparison of the trees, one per turn (cfs/turns.py)
+PART_ENTRIES = 100  # maximum entries checked by one call, which takes up to half a millisecond
+PART_BYTES = 256 << 10  # bytes at which one call stops
 _ENTRY_BYTES = 100  # bytes counted for each entry in addition to its data
 
 
 class Scrubber:
     """Checks the entries of a tree in an endless loop, a few per call. The tree may change between calls."""
 
-    __slots__ = ("_large_file", "_paths")
+    __slots__ = ("_bucket", "_large_file", "_paths")
 
     def __init__(self) -> None:
+        self._bucket = 0  # the next one
         self._paths: Iterator[str] = iter(())
         self._large_file: _LargeFileCheck | None = None
 
-    def check_next_part(self, entries: Mapping[str, Entry]) -> str | None:
+    def check_next_part(self, entries: EntryTable) -> str | None:
         """Check the next few entries of the tree. Return the path of a corrupt entry, or None."""
         if (large := self._large_file) is not None:
             self._large_file = None if large.check_next_part() else large
@@ -36,10 +39,11 @@ class Scrubber:
         while count < min(PART_ENTRIES, len(entries)) and size < PART_BYTES:
             path = next(self._paths, None)
             if path is None:
-                self._paths = iter(list(entries))
+                self._paths = iter(list(entries.bucket(self._bucket)))
+                self._bucket = (self._bucket + 1) % BUCKETS
                 continue
-            entry = entries.get(path)
-            if entry is None:  # removed since this pass began
+            entry = entries.find(path)
+            if entry is None:  # removed since the check of its bucket began
                 continue
             count, size = count + 1, size + _ENTRY_BYTES + len(entry.content_digest or entry.data)
             if entry_digest(entry) != entry.digest:

@@ -10,12 +10,14 @@ for the history kept for watchers. Every condition is checked here, in log order
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Collection
 from itertools import islice
 
 from cfs.errors import IsDirectory, NoSuchEntry, NotDirectory
 from cfs.limits import OUTCOMES, Limits
 from cfs.tree.apply import OperationApplier
 from cfs.tree.entries import DIRECTORY, Entry, StateDelta, StateImage
+from cfs.tree.entry_table import EntryTable
 from cfs.tree.guests import GuestIndex
 from cfs.tree.history import History
 from cfs.tree.operations import ApplyResult, Code, Operation, Result, TreeChange
@@ -198,9 +200,13 @@ class TreeState:
             return [entry] if entry.path > after else []
         return [self._tree.entries[found] for found in islice(self._tree.paths_after(path, after, recursive), limit)]
 
-    def all_entries(self) -> tuple[Entry, ...]:
-        """Return all entries, in no particular order."""
-        return tuple(self._tree.entries.values())
+    def snapshot(self) -> EntryTable:
+        """Return the current entries by path, in constant time. Any thread may use the result."""
+        return self._tree.entries.copy()
+
+    def all_entries(self) -> Collection[Entry]:
+        """Return the current entries, in no particular order. Any thread may use the result."""
+        return self.snapshot().values()
 
     def changes_since(self, revision: int, limit: int | None = None) -> list[TreeChange]:
         """Return up to `limit` changes after `revision`, oldest first. Raises Compacted if any are no longer kept."""
@@ -222,7 +228,7 @@ class TreeState:
             index=self.index,
             revision=self._tree.revision,
             limits=self._applier.limits,
-            entries=dict(self._tree.entries),
+            entries=self.snapshot(),
             outcomes=dict(self._outcomes),
             staging=dict(self._staging.uploads),
         )

@@ -15,8 +15,9 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
 
 from cfs import turns
-from cfs.tree.digest import TreeDigest
+from cfs.tree.digest import BUCKETS, TreeDigest
 from cfs.tree.entries import Entry, ReplacedEntry
+from cfs.tree.entry_table import EntryTable
 from cfs.tree.guests import GuestIndex
 from cfs.turns import Turns, run_to_end
 
@@ -44,7 +45,7 @@ class Tree:
     def __init__(self, revision: int = 0, entries: Iterable[Entry] = ()) -> None:
         """Create a tree from entries. Raises ValueError for the same reasons as `build`."""
         self.revision = revision
-        self.entries: dict[str, Entry] = {}
+        self.entries = EntryTable()
         self.size = 0
         self.digest = TreeDigest()
         self.dirty: dict[str, Entry | None] = {}
@@ -69,7 +70,7 @@ class Tree:
         mine, children = self.entries, self._children
         for count, entry in enumerate(entries, 1):
             path = entry.path
-            if path in mine or not path:
+            if mine.find(path) is not None or not path:
                 raise ValueError(f"{path or 'the root'}: duplicate entry")
             if not 0 < entry.created <= entry.revision <= self.revision:
                 raise ValueError(f"{path}: revision {entry.revision} is invalid in a tree at revision {self.revision}")
@@ -91,18 +92,18 @@ class Tree:
                 yield
 
     def owned_objects(self) -> list[object]:
-        """Return the objects that make up the tree.
+        """Return the dicts and sets that make up the tree.
 
         By dropping a few of them at a time, a caller can free a large tree in small steps.
         """
-        return [*self.entries.values(), *self._children.values()]
+        return [*(self.entries.bucket(number) for number in range(BUCKETS)), *self._children.values()]
 
     def __len__(self) -> int:
         """Return the number of entries, excluding the root."""
         return len(self.entries)
 
     def get(self, path: str) -> Entry | None:
-        return self.entries.get(path)
+        return self.entries.find(path)
 
     def is_directory(self, path: str) -> bool:
         """Return True if `path` is a directory in the tree, or the root."""
@@ -164,7 +165,7 @@ class Tree:
     def put(self, entry: Entry) -> None:
         """Insert an entry, or replace the entry at the same path. The parent directory must exist."""
         path = entry.path
-        old = self.entries.get(path)
+        old = self.entries.find(path)
         if self._undo_log is not None:
             self._undo_log.append((path, old))
         if old is not None:
@@ -219,7 +220,8 @@ class Tree:
         if self._undo_log is not None:
             self._undo_log += [(found, entries[found]) for found in reversed(below)]  # contents before their directory
         for found in below:
-            entry = entries.pop(found)
+            entry = entries[found]
+            del entries[found]
             self.size -= len(entry.data)
             self.digest.remove(entry)
             self.replaced.append((self.revision + 1, entry))
@@ -250,7 +252,7 @@ class Tree:
         """
         changes, self._undo_log = self._undo_log or [], None
         for path, old in reversed(changes):
-            now = self.entries.get(path)
+            now = self.entries.find(path)
             if now is not None and (old is None or old.type != now.type):
                 self.remove(path)
             if old is not None:

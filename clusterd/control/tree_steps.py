@@ -6,7 +6,7 @@ revision. Steps share the store's immutable entries, so a step needs hardly any 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -30,7 +30,7 @@ class Step:
 
     whole: bool
     gone: tuple[str, ...]
-    entries: tuple[Entry, ...]
+    entries: Collection[Entry]
     revision: int
 
 

@@ -466,7 +466,7 @@ class Daemon:
 
     def _on_tree_replaced(self, event: TreeReplaced) -> None:
         state = self.node.replica.state
-        self.history.on_tree_replaced(event, state.revision, state.all_entries())
+        self.history.on_tree_replaced(event, state.revision, state.snapshot())
         self.backend.local.specials.on_tree_change(event)
         self._arbiter.on_tree_change()
         self.backend.on_tree_change(replaced=True)

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from cfs.errors import Conflict
+from cfs.io.background import paced
 from cfs.tree.entries import Entry
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
@@ -301,10 +302,10 @@ def _ids(nodes: Iterable[int]) -> str:
     return ", ".join(map(str, nodes))
 
 
-def _last_writes(entries: Sequence[Entry], revisions: Sequence[int]) -> dict[int, float]:
+def _last_writes(entries: Iterable[Entry], revisions: Sequence[int]) -> dict[int, float]:
     """Map each revision to the time of the newest entry up to that revision. revisions: in ascending order."""
     newest: list[Entry | None] = [None] * len(revisions)
-    for entry in entries:
+    for entry in paced(entries):
         for place in range(bisect_right(revisions, entry.revision - 1), len(revisions)):
             best = newest[place]
             if best is None or entry.revision > best.revision:

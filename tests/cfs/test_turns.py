@@ -42,7 +42,7 @@ def test_tree_is_built_in_turns() -> None:
 
     def entries() -> Iterator[Entry]:
         nonlocal taken
-        for entry in reversed(state.image().entries.values()):
+        for entry in sorted(state.all_entries(), key=lambda one: -one.created):
             taken += 1
             yield entry
 
@@ -64,7 +64,7 @@ def test_tree_is_built_in_turns() -> None:
 def test_invalid_trees_are_refused(image: str) -> None:
     """Entries that do not form a tree are refused."""
     state = tree(mkdir("d"), put("d/f"), put("g"))
-    entries = list(state.image().entries.values())
+    entries = sorted(state.all_entries(), key=lambda one: one.created)
     revision = state.revision
     match image:
         case "twice":
@@ -189,3 +189,15 @@ def test_many_records_are_applied_in_turns(monkeypatch: pytest.MonkeyPatch) -> N
     assert all(attempt.result is not None for attempt in attempts)
     assert len(taken) >= 40 // turns.APPLIED - 1
     cluster.finish()
+
+
+def test_a_full_log_loses_few_records_at_once() -> None:
+    """Freeing half of a full log would block the event loop."""
+    cluster = Cluster(1, 1, settings=StoreSettings(retain_records=128))
+    assert cluster.run_until(cluster.settled)
+    log = cluster.replica(1).log
+    for number in range(140):
+        cluster.put(1, f"f{number}")
+        cluster.run(0.02)
+        assert log.base.index == 0 or 126 <= cluster.replica(1).state.index - log.base.index <= 128
+    assert log.base.index > 0

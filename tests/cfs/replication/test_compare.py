@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cfs.replication import messages as wire
 from cfs.replication.compare import COMPARE_INTERVAL
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import FILE
-from cfs.tree.scrub import PART_ENTRIES, Scrubber
+from cfs.tree.entry_table import EntryTable
+from cfs.tree.scrub import PART_ENTRIES, PARTS, Scrubber
 from tests.cfs.cluster import Cluster
 from tests.transport.security.world import ListLog
 
@@ -88,6 +91,19 @@ def test_node_with_a_flipped_bit_is_resynced() -> None:
         assert not any("corrupt in memory" in line for line in logs[2].lines)
 
 
+def test_one_comparison_scrubs_several_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The parts after the first one are checked in later turns."""
+    monkeypatch.setattr("cfs.tree.scrub.PART_ENTRIES", 1)
+    logs = ListLog()
+    cluster = settled(1, log=lambda node: logs)
+    for number in range(PARTS):
+        cluster.put(1, f"f{number}", b"as written")
+    cluster.run(0.5)
+    flip_bit(cluster, 1, list(cluster.replica(1).state.snapshot())[-1])
+    cluster.run(COMPARE_INTERVAL + 1.5)
+    assert any("corrupt in memory" in line for line in logs.lines)
+
+
 def test_single_node_reports_a_flipped_bit() -> None:
     """A node without other members reports a flipped bit and continues, because only a restart can fix it."""
     logs = ListLog()
@@ -103,16 +119,18 @@ def test_single_node_reports_a_flipped_bit() -> None:
 
 def test_large_tree_is_scrubbed_in_parts() -> None:
     """Every call checks a small part of the tree, and the cycle continues while entries change."""
-    tree = {f"f{number}": make_entry(f"f{number}", FILE, b"x", revision=1, created=1, mtime=0, writer=1)
-            for number in range(2 * PART_ENTRIES + 10)}  # fmt: skip
+    tree = EntryTable()
+    for number in range(2 * PART_ENTRIES + 10):
+        tree[f"f{number}"] = make_entry(f"f{number}", FILE, b"x", revision=1, created=1, mtime=0, writer=1)
+    paths = list(tree)
     scrub = Scrubber()
     assert scrub.check_next_part(tree) is None
-    tree["f0"].data = tree[f"f{PART_ENTRIES + 5}"].data = b"y"
-    del tree[f"f{PART_ENTRIES + 1}"]
-    assert scrub.check_next_part(tree) == f"f{PART_ENTRIES + 5}"
+    tree[paths[0]].data = tree[paths[PART_ENTRIES + 5]].data = b"y"
+    del tree[paths[PART_ENTRIES]], tree[paths[PART_ENTRIES + 1]]
+    assert scrub.check_next_part(tree) == paths[PART_ENTRIES + 5]
     assert scrub.check_next_part(tree) is None
-    assert scrub.check_next_part(tree) == "f0"
-    assert Scrubber().check_next_part({}) is None
+    assert scrub.check_next_part(tree) == paths[0]
+    assert Scrubber().check_next_part(EntryTable()) is None
 
 
 def test_idle_cluster_does_not_compare() -> None:

@@ -106,10 +106,12 @@ def test_bytes_in_flight_are_limited():
     )
     sent = 0
     while sender.next_chunk() is not None:
+        sender.resume()
         sent += 1
     assert sent == transfer_send.MAX_OUTSTANDING // wire.CHUNK_BYTES
     sender.on_delivered()
     assert sender.next_chunk() is not None
+    sender.resume()
     assert sender.next_chunk() is None
 
 
@@ -127,7 +129,26 @@ def test_entries_per_chunk_are_limited():
         receiver.receive_chunk(chunk)
         assert len(receiver._entries) - seen <= turns.SENT
         seen = len(receiver._entries)
+        sender.resume()
     assert seen == 10 * turns.SENT and receiver.bytes > 0
+
+
+@pytest.mark.parametrize(("size", "chunks"), [(10, turns.TRANSFERRED // turns.SENT), (20_000, 1)])
+def test_chunks_per_turn_are_limited(size: int, chunks: int):
+    """The token's holder receives its own chunks at once, so the limits on chunks in flight do not stop it."""
+    state, log = TreeState(), ReplicatedLog()
+    add_files(state, log, [f"f{n}" for n in range(4 * chunks * turns.SENT)], size)
+    need = need_of(TreeState())
+    sender = transfer_send.TransferSender(
+        wire.Start(1, 1, 2, 0, transfer_send.differing_buckets(state, need)), need, state, log, 0
+    )
+    for _ in range(2):
+        sent = 0
+        while sender.next_chunk() is not None:
+            sender.on_delivered()
+            sent += 1
+        assert (sent, sender.paused) == (chunks, True)
+        sender.resume()
 
 
 def test_only_log_records_are_sent_if_possible():

@@ -11,7 +11,7 @@ from cfs.io.database import Database
 from cfs.limits import INLINE_BYTES, MIB, Limits
 from cfs.tree.digest import LARGE_BYTES, decode_entry, encode_entry
 from cfs.tree.operations import Flag, Kind, Operation
-from cfs.tree.scrub import PART_BYTES, Scrubber
+from cfs.tree.scrub import PART_BYTES, PARTS, Scrubber
 from cfs.tree.state import TreeState
 from tests.cfs.building import fresh_id, mv, op, run, tree
 from tests.cfs.io.test_database import LINEAGE, position_of
@@ -85,8 +85,8 @@ def test_scrubber_finds_a_flipped_bit(place: int) -> None:
     limits = Limits(file_bytes=3 * MIB)
     state = tree(RAISE, op(Kind.SET_LIMITS, data=limits.encode()), *upload("a", bytes(3 * MIB)))
     scrub = Scrubber()
-    assert [state.scrub(scrub) for _ in range(8)] == [None] * 8
+    assert [state.scrub(scrub) for _ in range(8 * PARTS)] == [None] * 8 * PARTS
     rotten = bytearray(3 * MIB)
     rotten[place] = 1
     state.stat("a").data = bytes(rotten)
-    assert "a" in [state.scrub(scrub) for _ in range(8)]
+    assert "a" in [state.scrub(scrub) for _ in range(8 * PARTS)]
