@@ -164,6 +164,7 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
     """Run the daemon until it stops, and return its exit code. It is 2 if a restart would fail again."""
     from cfs.io.database import StoreTooNew
     from clusterd.daemon.daemon import Daemon
+    from clusterd.host.garbage_plan import GarbagePlan
     from clusterd.host.loop_watch.loop import WatchedLoop
     from clusterd.host.loop_watch.watch import LoopWatch
     from clusterd.host.realtime import freeze_garbage, lock_memory, schedule_realtime
@@ -182,7 +183,7 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
             if config.realtime:
                 schedule_realtime(log)
         freeze_garbage()
-        watch.start()
+        watch.start(GarbagePlan(asyncio.get_running_loop()).on_work)
 
     async def run() -> int:
         return await Daemon(wiring, files, log, Notifier(), watch).run(ready)

@@ -20,6 +20,7 @@ from transport.core import Log
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 RR_PRIORITY = 50
 """A priority above other real-time programs, but below the kernel's watchdog and migration threads (99)."""
+_NEVER = 2**31 - 1  # the highest threshold of the garbage collector
 _WORKING_SET = 512 << 20  # bytes
 
 
@@ -99,10 +100,8 @@ def freeze_garbage() -> None:
     """
     gc.collect()
     gc.freeze()
-    # Collecting the two young generations takes about 0.3 ms per thousand objects. These thresholds limit a pause to
-    # about 10 ms, even while a large tree is being loaded. Full collections remain rare: one per ten million new
-    # objects.
-    gc.set_threshold(5_000, 5, 400)
+    # Collections are planned (garbage_plan.py). Python starts one itself only if many objects are created at once.
+    gc.set_threshold(5_000, 2, _NEVER)
 
 
 def freeze_new_tree() -> None:

@@ -85,8 +85,12 @@ class LoopWatch:
         self._kept, self._kept_for, self._kept_longest = 0, 0.0, 0.0
         self._late, self._latest = 0, 0.0
 
-    def start(self) -> None:
-        """Start watching. Uses SIGALRM and SIGCONT."""
+    def start(self, on_work: Callable[[float], None] = lambda seconds: None) -> None:
+        """Start watching. Uses SIGALRM and SIGCONT.
+
+        on_work: called with the duration of each callback.
+        """
+        self._on_work = on_work
         for number, handler in ((signal.SIGALRM, self.on_timer), (signal.SIGCONT, self._on_continue)):
             signal.signal(number, handler)
             signal.siginterrupt(number, False)
@@ -119,6 +123,7 @@ class LoopWatch:
             self._ended = ended = self._clock()
             if ended - began > LIMIT:
                 self._on_long_callback(callback, began, ended - began)
+            self._on_work(ended - began)
             if self._row < _ROW:
                 self._set_timer(0)
                 self._fresh_until = 0.0

@@ -38,7 +38,8 @@ class World:
         self.settings = 0  # calls that set it
         self.lines: list[str] = []
         self.watch = LoopWatch(cast(Any, self), self._set_timer, lambda: self.now, cast(ThreadClock, self.thread))
-        self.watch.start()
+        self.worked: list[float] = []
+        self.watch.start(self.worked.append)
 
     def debug(self, line: str) -> None:
         self.lines.append(line)
@@ -88,6 +89,13 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     made = World()
     yield made
     made.watch.stop()
+
+
+def test_the_duration_of_each_callback_is_reported(world: World) -> None:
+    """The plan of garbage collections depends on it. The time between callbacks does not count."""
+    for _ in range(2):
+        world.call(lambda: world.computes(0.0005))
+    assert world.worked == pytest.approx([0.0005, 0.0005])
 
 
 def test_slow_code_is_logged_once(world: World) -> None:

@@ -1,0 +1,65 @@
+"""Plans the daemon's garbage collections, so that frequent ones are short and long ones are rare.
+
+Python starts a collection when more objects have been created than freed. A busy store frees as many old records as it
+creates new ones. Its young generation therefore grows unnoticed, until one collection has to visit all of it. This plan
+collects young objects whenever the event loop has worked for some time, which limits their number.
+
+A full collection cannot be split. It only has to find the few reference cycles that lived long enough to become old.
+It runs when the daemon has little to do, and the longer it takes, the less often.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import time
+from collections.abc import Callable
+
+WORK = 0.008
+"""Seconds of work between two collections of young objects. In that time, a transfer creates up to 1,000 objects."""
+CHECK = 60.0
+"""Seconds between two checks for a full collection."""
+REST = 20_000
+"""Minimum ratio of the time between two full collections to the duration of the first one."""
+BUSY = 0.1
+"""Share of a processor above which a full collection is postponed."""
+POSTPONED = 10
+"""Maximum number of checks by which a full collection is postponed."""
+
+
+class GarbagePlan:
+    """Runs the garbage collections of one process. `freeze_garbage` (realtime.py) sets the matching thresholds.
+
+    cpu_time: returns the processor time of the process in seconds.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, cpu_time: Callable[[], float] = time.process_time) -> None:
+        self._loop = loop
+        self._cpu_time = cpu_time
+        self._worked = 0.0  # seconds since the last collection of young objects
+        self._used = cpu_time()  # at the last check
+        self._full_at = 0.0  # no full collection before this time
+        self._postponed = 0
+        loop.call_later(CHECK, self._check)
+
+    def on_work(self, seconds: float) -> None:
+        """Count the duration of a callback of the loop. Never collects before it returns."""
+        self._worked += seconds
+        if self._worked >= WORK:
+            self._worked = 0.0
+            self._loop.call_soon(self._collect_young)
+
+    def _collect_young(self) -> None:
+        gc.collect(1 if gc.get_count()[1] >= gc.get_threshold()[1] else 0)
+
+    def _check(self) -> None:
+        self._loop.call_later(CHECK, self._check)
+        before, self._used = self._used, self._cpu_time()
+        if self._loop.time() < self._full_at:
+            return
+        if self._used - before > BUSY * CHECK and self._postponed < POSTPONED:
+            self._postponed += 1
+            return
+        gc.collect()
+        self._postponed = 0
+        self._full_at = self._loop.time() + REST * (self._cpu_time() - self._used)
