@@ -17,7 +17,7 @@ from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.handlers.tree_history import visible
 from transport.errors import ClusterError
 
-_PAGE = 64  # maximum number of changes sent in one turn, about 1 ms
+_PAGE = 16  # maximum number of changes sent in one turn, about 0.25 ms
 
 
 class ChangeStream(Subscription):
@@ -39,8 +39,11 @@ class ChangeStream(Subscription):
         self._cancel = node.watch_store(self._schedule)
 
     def _schedule(self) -> None:
-        """Read the changes in the next event loop iteration, because the store may be in the middle of an update."""
-        if self._open and not self._scheduled:
+        """Read the changes in the next event loop iteration, because the store may be in the middle of an update.
+
+        A client that does not read costs nothing: its connection calls `flush` when it resumes.
+        """
+        if self._open and not self._scheduled and self._client.writable:
             self._scheduled = True
             self._client.call_soon(self.flush)
 

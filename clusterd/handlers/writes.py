@@ -27,7 +27,7 @@ from transport.io.waiters import Waiters
 
 _CHUNK = 64 * 1024  # bytes staged by one operation, which may delay small changes
 _WINDOW = 8  # maximum number of concurrent chunks, for all uploads together
-_FAST_BYTES = MIB  # beyond this size, an upload leaves half of the time to other requests
+_FAST_BYTES = MIB  # the upload of a larger file leaves half of the time to other requests
 _CHUNK_WORK = 0.010  # seconds to wait for a chunk; a slower one is waiting for a disk, so the next one may start
 OPENING_BYTES = 8 * MIB
 """Limit on the total size of the operations that wait for the store to reopen."""
@@ -205,7 +205,7 @@ class Proposals:
         refused: Refused | OutcomeUnknown | None = None
         try:
             for offset in range(0, len(data), _CHUNK):
-                if offset >= _FAST_BYTES:
+                if offset and len(data) > _FAST_BYTES:
                     await asyncio.wait(pending[-1:], timeout=_CHUNK_WORK)
                     await asyncio.sleep(self._loop.time() - started)
                 await self._window.acquire()

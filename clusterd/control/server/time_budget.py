@@ -12,10 +12,11 @@ import time
 from collections import deque
 from collections.abc import Callable
 
-TURN = 0.001
+TURN = 0.0003
 """Seconds after which a turn ends, once the running callback has returned."""
 READERS_REST = 4.0
 """Ratio of pause to turn for clients that may only read. They get at most a fifth of the loop's time."""
+_CHARGE = 0.001  # seconds assumed for a request that continues outside the budget
 _MIN_PAUSE = 0.001  # the resolution of the event loop's timers
 
 
@@ -44,8 +45,8 @@ class TimeBudget:
             self._schedule()
 
     def charge_turn(self) -> None:
-        """Charge a whole turn for work that the running callback has started but that continues outside this budget."""
-        self._charged += TURN
+        """End the turn, and charge it for work that the running callback has started outside this budget."""
+        self._charged += _CHARGE
 
     def _schedule(self) -> None:
         self._scheduled = True
@@ -61,7 +62,8 @@ class TimeBudget:
         while self._waiting and now - began + self._charged < TURN:
             self._waiting.popleft()()
             now = self._clock()
-        self._free_at = now + self._rest * (now - began + self._charged)
+        early = max(0.0, self._free_at - began)  # the loop rounds its timers; the next pause makes up for it
+        self._free_at = now + early + self._rest * (now - began + self._charged)
         self._scheduled = False
         if self._waiting:
             self._schedule()

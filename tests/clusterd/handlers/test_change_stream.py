@@ -44,3 +44,15 @@ def test_a_long_history_is_read_in_several_turns() -> None:
         assert len(pages) == turns
     assert pages == [change_stream._PAGE] * 3 + [1]
     assert client.sent == []
+
+
+def test_a_client_that_does_not_read_gets_no_turns() -> None:
+    """It receives the changes when its connection calls `flush`."""
+    backend, client = FakeBackend(), PatientClient()
+    stream = ChangeStream(client, 1, cast(Any, backend), "", 0)
+    client.writable = False
+    backend._change("put", "a")
+    assert client.waiting == []
+    client.writable = True
+    stream.flush()
+    assert len(client.sent) == 1

@@ -205,13 +205,14 @@ def test_the_largest_file_is_written_within_the_timeout_on_slow_disks():
         assert runner.run(seconds(0.1)) < 0.6 * WRITE_TIMEOUT
 
 
-def test_a_large_file_leaves_time_for_other_requests():
-    """After the first mebibyte, a large file has only one pending chunk at a time."""
+@pytest.mark.parametrize(("size", "batches"), [(MIB, [8, 8, 1]), (MIB + 65536, [1] * 18)])
+def test_a_large_file_leaves_time_for_other_requests(size: int, batches: list[int]):
+    """A file of more than a mebibyte has only one pending chunk at a time."""
 
     async def answered() -> list[int]:
         store, together = Store(), []
         run(store.state, op(Kind.SET_LIMITS, "", Limits(file_bytes=2 * MIB).encode()))
-        upload = store.put(bytes(MIB + 3 * 65536))
+        upload = store.put(bytes(size))
         while not upload.done():
             await asyncio.sleep(0.001)
             together.append(store.answer())
@@ -219,7 +220,7 @@ def test_a_large_file_leaves_time_for_other_requests():
         return [count for count in together if count]
 
     with asyncio.Runner(loop_factory=Hours) as runner:
-        assert runner.run(answered()) == [8, 8, 1, 1, 1, 1]
+        assert runner.run(answered()) == batches
 
 
 async def test_an_unknown_outcome_of_a_chunk_carries_the_id_of_the_request():

@@ -66,13 +66,13 @@ def test_without_pauses_the_loop_still_runs_between_turns() -> None:
     budget = budget_of(loop, rest=0.0)
 
     def work() -> None:
-        loop.now += 0.0004
+        loop.now += 0.4 * TURN
 
     for _ in range(300):
         budget.call_soon(work)
     loop.run()
     assert len(loop.turns) == 100
-    assert loop.now == pytest.approx(300 * 0.0004)
+    assert loop.now == pytest.approx(300 * 0.4 * TURN)
 
 
 def test_charged_turns_are_followed_by_pauses() -> None:
@@ -83,7 +83,7 @@ def test_charged_turns_are_followed_by_pauses() -> None:
         budget.call_soon(budget.charge_turn)
     loop.run()
     assert len(loop.turns) == 100
-    assert loop.now >= 99 * 4 * TURN
+    assert loop.now >= 99 * 4 * 0.001
 
 
 def test_a_client_with_one_request_at_a_time_cannot_avoid_the_pauses() -> None:
@@ -102,6 +102,25 @@ def test_a_client_with_one_request_at_a_time_cannot_avoid_the_pauses() -> None:
     budget.call_soon(work)
     loop.run()
     assert loop.now >= 5 * 0.0003 * 499
+
+
+def test_early_timers_do_not_increase_the_share() -> None:
+    """The loop rounds its timers to milliseconds, which can end a pause early."""
+
+    class Rounding(Loop):
+        def call_later(self, delay: float, callback: Callable[[], None]) -> None:
+            super().call_later(round(delay, 3), callback)
+
+    loop = Rounding()
+    budget = budget_of(loop)
+
+    def work() -> None:
+        loop.now += 0.00035
+
+    for _ in range(2000):
+        budget.call_soon(work)
+    loop.run()
+    assert 0.201 * loop.now >= 2000 * 0.00035
 
 
 def test_callbacks_run_in_order() -> None:
