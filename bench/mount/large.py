@@ -18,7 +18,7 @@ from bench.mount import files
 from bench.mount.mounts import Mounts
 from bench.place import Trouble
 from bench.stats import percentile
-from bench.suites.jitter import P999, fill_missing
+from bench.suites.jitter import P999, fill_missing, floor, record_floor
 from bench.suites.latency import SIZE, latencies
 from bench.summary import OURS
 from bench.usage import Usage
@@ -100,12 +100,16 @@ def _beside(options: Options, found: Figures) -> None:
         with Mounts(ring.cluster) as mounts, files.troubled():
             data = os.urandom(_LARGE)
             large, small = mounts.path(1) / "large", mounts.path(2) / "small"
-            with files.again(lambda: files.write(large, data), lambda: files.write(small, data[:100])) as took:
+            with (
+                files.again(lambda: files.write(large, data), lambda: files.write(small, data[:100])) as took,
+                floor(ring, options, (_WARM_UP + _MESSAGES) * _EVERY) as bare,
+            ):
                 told = ring.measure([2], _WARM_UP + _MESSAGES, SIZE, _EVERY, wait=5.0)
             fill_missing(told, time.monotonic_ns())
         _, last = latencies(told, [2], _WARM_UP)
         found.times(BESIDE, OURS, ALL, 1, last)
         found.value(BESIDE, OURS, f"{ALL}, {P999}", "ms", 1, percentile(sorted(last), 0.999) / 1e6)
+        record_floor(found, BESIDE, f"{ALL}, {P999}", 1, bare)
         found.times(BESIDE, OURS, "another node writes 100 B", 1, took[1])
         found.times(BESIDE, OURS, "the large file", 1, took[0])
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 import subprocess
 from array import array
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from bench import place as places
@@ -14,6 +16,7 @@ from bench.peers.compiled import build
 from bench.peers.processes import kill_all
 from bench.place import Place, Trouble
 from bench.uninterrupted import uninterrupted
+from clusterd.host.realtime import RR_PRIORITY
 
 _COUNT, _WARM_UP = 10_000, 500
 
@@ -34,19 +37,40 @@ def round_trips(place: Place, directory: Path, nodes: list[int]) -> dict[int, li
     For the first node, this is the time until the packet returns; with two nodes, it is a plain round trip. Sends 64
     bytes over UDP on link 0, one packet at a time. Raises Trouble.
     """
+    with _circling(place, directory, nodes, _WARM_UP + _COUNT, RR_PRIORITY, 0) as results:
+        return {node: took[_WARM_UP:] for node, took in results().items()}
+
+
+@contextmanager
+def paced_token(place: Place, directory: Path, count: int, interval: int) -> Iterator[list[int]]:
+    """Send a packet through all nodes every `interval` nanoseconds during the block. Raises Trouble.
+
+    Its processes have a higher priority than the daemons, so only the kernel and the hypervisor can delay it. After the
+    block, the yielded list has the nanoseconds from the planned time of each packet to its arrival at the last node.
+    """
+    took: list[int] = []
+    with _circling(place, directory, place.ids, count, RR_PRIORITY + 1, interval) as results:
+        yield took
+        took += results()[place.ids[-1]]
+
+
+@contextmanager
+def _circling(
+    place: Place, directory: Path, nodes: list[int], count: int, priority: int, interval: int
+) -> Iterator[Callable[[], dict[int, list[int]]]]:
+    """Run bench/peers/token.c on these nodes. Yield a function that waits for the times of each node."""
     here = places.directory(directory)
     processes: dict[int, subprocess.Popen[bytes]] = {}
-    total = _WARM_UP + _COUNT
     try:
         build(["token.c"], [], here / "token")
-        for turn, node in enumerate(nodes):
+        for turn, node in reversed(list(enumerate(nodes))):  # the first one sends at once
             mine, following = (place.address(0, n) for n in (node, nodes[(turn + 1) % len(nodes)]))
-            first = [] if turn else ["first"]
-            command = [*DIE_WITH_US, *place.command(node), str(here / "token"), mine, following, str(total), *first]
+            numbers = map(str, (count, priority) if turn else (count, priority, interval))
+            command = [*DIE_WITH_US, *place.command(node), str(here / "token"), mine, following, *numbers]
             processes[node] = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, start_new_session=True
             )
-        return {node: _numbers(process, total)[_WARM_UP:] for node, process in processes.items()}
+        yield lambda: {node: _numbers(processes[node], count) for node in nodes}
     finally:
         with uninterrupted():
             kill_all(processes.values())

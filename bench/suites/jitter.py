@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,6 +17,8 @@ from bench.clusterd import Clusterd
 from bench.contest import Figures
 from bench.disturbances import running
 from bench.filling import entries, fill
+from bench.peers import compiled
+from bench.peers.token import paced_token
 from bench.plain import ASK, WRITE, PlainClients
 from bench.report import Report
 from bench.stats import percentile
@@ -34,6 +36,8 @@ _WARM_UP = 300  # messages
 _BIN = 100_000_000  # ns per point of the timeline
 _WAIT = 5.0  # seconds after the last message for late ones
 _SETTLE = 0.5  # seconds from the start of a disturbance to the first message
+_FLOOR_EVERY = 4_100_000  # ns; a token every millisecond would take a sixth of a processor from the daemons
+_FLOOR_EARLY = 200_000_000  # ns from the start of the floor to the first message
 _ROUNDS = 3  # maximum: each takes minutes
 
 
@@ -95,7 +99,8 @@ def run(options: Options, report: Report) -> None:
         "Delivery latency beside other work",
         f"{SIZE} B every {EVERY / 1e6:g} ms from one daemon; from the planned time of a message to its last delivery. "
         f"Clients, in an ordinary process on its socket: a query every {ASK / 1e6:g} ms, a durable write every "
-        f"{WRITE / 1e6:g} ms. {WITHOUT.capitalize()}: the daemons have normal priority.",
+        f"{WRITE / 1e6:g} ms. {WITHOUT.capitalize()}: the daemons have normal priority. "
+        "Floor: a bare token at the same time, which only the machine can delay.",
     )
 
 
@@ -113,7 +118,10 @@ def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures
                 if not possible:
                     continue
                 count = _WARM_UP + options.samples
-                with PlainClients(lambda: ring.cluster.client(sender)) as clients:
+                with (
+                    floor(ring, options, count * EVERY) as bare,
+                    PlainClients(lambda: ring.cluster.client(sender)) as clients,
+                ):
                     told = ring.measure([sender], count, SIZE, EVERY, wait=_WAIT)
                 if case.joining:
                     with ring.cluster.client(joins) as asked:
@@ -126,11 +134,30 @@ def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures
             found.times(case.name, OURS, f"client asks, {how}", turn, clients.asked)
             found.times(case.name, OURS, f"client writes, {how}", turn, clients.written)
             found.value(case.name, OURS, f"{P999}, {how}", "ms", turn, percentile(sorted(last), 0.999) / 1e6)
+            record_floor(found, case.name, f"{P999}, {how}", turn, bare)
             if lost:
                 found.value(case.name, OURS, f"not delivered, {how}", "messages", turn, lost)
             if turn == 1:
                 found.series(case.name, OURS, f"worst, {how}", "ms", worst(told))
     ring.whole()
+
+
+def floor(ring: Clusterd, options: Options, duration: int) -> AbstractContextManager[list[int]]:
+    """Return a block that measures the machine's own delays meanwhile (`paced_token`), if there is a C compiler.
+
+    Such delays are rare and long, so a floor from another moment would not explain a result.
+
+    duration: nanoseconds from the first message to the last one.
+    """
+    if compiled.missing():
+        return nullcontext([])
+    return paced_token(ring.place, options.directory, (_FLOOR_EARLY + duration) // _FLOOR_EVERY, _FLOOR_EVERY)
+
+
+def record_floor(found: Figures, case: str, measure: str, turn: int, took: list[int]) -> None:
+    """Record the 99.9th percentile of the result of `floor`."""
+    if took:
+        found.value(case, "floor", measure, "ms", turn, percentile(sorted(took), 0.999) / 1e6)
 
 
 def fill_missing(told: Mapping[int, Times], end: int) -> int:
