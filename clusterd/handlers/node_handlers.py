@@ -275,10 +275,12 @@ class NodeHandlers:
 
 
 def _subscribe(watchers: list[Callable[..., None]], push: Callable[..., None]) -> Cancel:
+    """Add a watcher. The result forgets it when called, so that a closed stream is not part of a reference cycle."""
     watchers.append(push)
+    subscribed = [push]
 
     def cancel() -> None:
-        if push in watchers:
-            watchers.remove(push)
+        if subscribed:
+            watchers.remove(subscribed.pop())
 
     return cancel

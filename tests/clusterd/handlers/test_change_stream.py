@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable
 from typing import Any, cast
 
 from clusterd.handlers import change_stream
 from clusterd.handlers.change_stream import ChangeStream
+from clusterd.handlers.node_handlers import _subscribe
 from tests.clusterd.fake import FakeBackend, FakeClient
 
 
@@ -56,3 +58,14 @@ def test_a_client_that_does_not_read_gets_no_turns() -> None:
     client.writable = True
     stream.flush()
     assert len(client.sent) == 1
+
+
+def test_a_closed_stream_is_freed_without_garbage_collection() -> None:
+    """Clients that reconnect often would otherwise fill the memory until the next full collection."""
+    backend, watchers = FakeBackend(), list[Callable[..., None]]()
+    backend.watch_store = lambda wake: _subscribe(watchers, wake)  # type: ignore[method-assign]
+    stream = ChangeStream(PatientClient(), 1, cast(Any, backend), "", 0)
+    gone = weakref.ref(stream)
+    stream.close()
+    del stream
+    assert (gone(), watchers) == (None, [])
