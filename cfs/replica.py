@@ -43,6 +43,7 @@ from cfs.replication.pending import PendingRequests
 from cfs.replication.primary import Primary
 from cfs.replication.replica_view import ReplicaView
 from cfs.replication.ring_session import ReplicaContext, RingSession
+from cfs.replication.short_reports import read_marks
 from cfs.replication.voters import DataSetProposer
 from cfs.replication.witness import DeviceVote, QuorumDevice
 from cfs.tree.operations import ApplyResult, Kind, Operation
@@ -68,6 +69,7 @@ class Replica(ReplicaView):
             Proposals, claims and completed appends leave it so, and skip the checks for everything else.
     """
 
+    name = "store"
     early = True
 
     def __init__(
@@ -144,6 +146,18 @@ class Replica(ReplicaView):
             self._start_session(Primary(ring, change.members, self.settings.local_mode))
             self._pending.reads.restart()
             self._recovery.on_configuration(change, self.disk_trouble())
+        self._update()
+
+    def sync_state(self) -> bytes:
+        """Return the majority mark that this node's report will have (cfs/replication/short_reports.py)."""
+        store = self._store
+        is_certain = store.health is wire.Health.GOOD and not store.replacing
+        return wire.encode_mark(store.log.rank().majority if is_certain else NO_MARK)
+
+    def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
+        """Send this node's report if it has waited for the barrier."""
+        self._on_input(now)
+        self._session.shown_marks = read_marks(states)
         self._update()
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:

@@ -15,6 +15,8 @@ ensure this:
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
@@ -96,7 +98,7 @@ def _format_voters(data_set: DataSet) -> str:
 
 def most_common(digests: list[bytes]) -> bytes:
     """Return the most common digest; in a tie, the first one. The digests must be sorted by node."""
-    return max(digests, key=digests.count, default=b"")
+    return Counter(digests).most_common(1)[0][0] if digests else b""
 
 
 def choose_leader(ring: RingId, members: tuple[NodeId, ...], reports: dict[NodeId, Report]) -> LeaderChoice:
@@ -163,7 +165,7 @@ def _choose_first_start(members: tuple[NodeId, ...], reports: dict[NodeId, Repor
     lists = [report.nodes for report in reports.values()]
     nodes = lists[0]
     missing = set(nodes) - set(members)
-    if any(other != nodes for other in lists) or not nodes:
+    if any(other is not nodes and other != nodes for other in lists) or not nodes:
         return LeaderChoice(reason="no store yet, and the members' node lists differ")
     if missing:
         return LeaderChoice(
@@ -178,18 +180,15 @@ def _choose_first_start(members: tuple[NodeId, ...], reports: dict[NodeId, Repor
 
 def _drop_rolled_back(good: dict[NodeId, Report]) -> frozenset[NodeId]:
     """Remove stores that lack writes they once had on disk, according to other members. Return their nodes."""
-    dropped: set[NodeId] = set()
-    while True:
-        behind = [
-            node
-            for node, report in good.items()
-            if any(other.known.get(node, NO_MARK) > report.rank.majority for other in good.values())
-        ]
-        if not behind:
-            return frozenset(dropped)
-        dropped.update(behind)
-        for node in behind:
-            del good[node]
+    behind = frozenset(
+        node
+        for witness in good.values()
+        for node, mark in witness.known.items()
+        if node in good and mark > good[node].rank.majority
+    )
+    for node in behind:
+        del good[node]
+    return behind
 
 
 def _drop_different_trees(good: dict[NodeId, Report]) -> None:
@@ -215,18 +214,20 @@ def _greatest_log(good: dict[NodeId, Report]) -> NodeId:
     """
     top = max(good, key=lambda node: (good[node].rank, -node))
     data_set = good[top].data_set
-    marks = sorted({report.rank.majority for report in good.values()})
+    votes_at: dict[Mark, int] = {}
+    for node, report in good.items():
+        votes_at[report.rank.majority] = votes_at.get(report.rank.majority, 0) + data_set.votes.get(node, 0)
     witnessed = {span.ring_id for report in good.values() for span in report.tail if span.kind is EpochKind.WITNESSED}
-
-    def possible(mark: Mark) -> bool:
-        holders = (n for n in data_set.votes if n not in good or good[n].rank.majority >= mark)
-        return 2 * votes_of(holders, data_set) + (mark[0] in witnessed) > total_votes(data_set)
-
-    plausible = [mark for mark in marks if possible(mark)]
+    plausible = [NO_MARK]
+    total = holding = total_votes(data_set)  # `holding` loses the votes of the stores below each mark
+    for mark in sorted(votes_at):
+        if 2 * holding + (mark[0] in witnessed) > total:
+            plausible.append(mark)
+        holding -= votes_at[mark]
 
     def key(node: NodeId) -> tuple[int, Mark, Mark, bool, int]:
         standing = good[node].rank
-        majority = max((mark for mark in plausible if mark <= standing.majority), default=NO_MARK)
+        majority = plausible[bisect_right(plausible, standing.majority) - 1]
         return (standing.era, majority, standing.last, good[node].disk_ok, -node)
 
     return max(good, key=key)

@@ -36,8 +36,8 @@ MAX_HAVE = 65_536  # entry digests in one HAVE; if the differing buckets have mo
 HAVE_BYTES = 16  # bytes of an entry's digest in HAVE and DROP
 SUM_BYTES = BUCKETS * DIGEST_BYTES
 _EPOCH_KINDS = {int(kind): kind for kind in EpochKind}
-_DISK_OK, _DEVICE, _UNBROKEN = 1, 2, 4  # flags of a report
-_REPORT_FLAGS = frozenset((0, 1, 2, 3, 6, 7))
+_DISK_OK, _DEVICE, _UNBROKEN, _SAME_LISTS = 1, 2, 4, 8  # flags of a report
+_REPORT_FLAGS = frozenset((0, 1, 2, 3, 6, 7))  # each with or without _SAME_LISTS
 
 
 class Type(IntEnum):
@@ -82,6 +82,7 @@ class Report:
     device:           True if a quorum device is configured. Only then are the next two fields sent.
     unbroken:         see QuorumDevice (cfs/replication/witness.py).
     proof:            the newest epoch on the member's disk that names the member as a holder.
+    same_lists:       True if `nodes`, `data_set` and `pending` are those of the ring's first report. They are not sent.
     """
 
     health: Health = Health.FRESH
@@ -101,10 +102,16 @@ class Report:
     device: bool = False
     unbroken: bool = False
     proof: Proof = NO_PROOF
+    same_lists: bool = False
+
+    def has_lists_of(self, other: Report) -> bool:
+        return self.nodes == other.nodes and self.data_set == other.data_set and self.pending == other.pending
 
     def body(self, writer: Writer) -> None:
         flags = self.disk_ok * _DISK_OK | self.device * _DEVICE | (self.device and self.unbroken) * _UNBROKEN
-        writer.u8(self.health).u8(flags).raw(DataSet(0, self.nodes).encode())
+        writer.u8(self.health).u8(flags | self.same_lists * _SAME_LISTS)
+        if not self.same_lists:
+            writer.raw(DataSet(0, self.nodes).encode())
         writer.u32(self.rank.era)
         _write_mark(writer, self.rank.majority)
         writer.raw(self.end.encode())
@@ -112,9 +119,10 @@ class Report:
         writer.raw(encode_ring_id(self.origin)).u16(len(self.tail))
         for span in self.tail:
             writer.raw(encode_ring_id(span.ring_id)).u64(span.first_index).u8(span.kind)
-        writer.raw(self.data_set.encode()).u64(self.pending[0] if self.pending else 0)
-        if self.pending:
-            writer.raw(self.pending[1].encode())
+        if not self.same_lists:
+            writer.raw(self.data_set.encode()).u64(self.pending[0] if self.pending else 0)
+            if self.pending:
+                writer.raw(self.pending[1].encode())
         writer.u16(len(self.known))
         for node, mark in sorted(self.known.items()):
             _write_mark(writer.u16(node), mark)
@@ -124,12 +132,14 @@ class Report:
 
     @classmethod
     def read(cls, reader: Reader) -> Report:
-        health, flags, nodes = reader.u8(), reader.u8(), DataSet.read(reader).votes
-        if health not in _HEALTHS or flags not in _REPORT_FLAGS:
+        health, flags = reader.u8(), reader.u8()
+        if health not in _HEALTHS or flags & ~_SAME_LISTS not in _REPORT_FLAGS:
             raise WireError(f"report: unknown health {health} or flags {flags}")
+        same_lists = bool(flags & _SAME_LISTS)
+        nodes = {} if same_lists else DataSet.read(reader).votes
         era, majority, end, committed = reader.u32(), _read_mark(reader), LogPosition.read(reader), _read_mark(reader)
         origin, tail = read_ring_id(reader), _read_epochs(reader, end.index)
-        data_set, index = DataSet.read(reader), read_number(reader)
+        data_set, index = (DataSet(), 0) if same_lists else (DataSet.read(reader), read_number(reader))
         pending = (index, DataSet.read(reader)) if index else None
         known: dict[NodeId, Mark] = {}
         for _ in range(_read_node_count(reader)):
@@ -156,6 +166,7 @@ class Report:
             device=bool(flags & _DEVICE),
             unbroken=bool(flags & _UNBROKEN),
             proof=proof,
+            same_lists=same_lists,
         )
 
 
@@ -413,6 +424,18 @@ def decode(payload: bytes) -> tuple[RingId, Message]:
         raise WireError(f"store message: unknown version {version} or type {number}")
     message = made.read(reader)
     return ring, message
+
+
+def encode_mark(mark: Mark) -> bytes:
+    """Encode the store's state for the barrier."""
+    writer = Writer()
+    _write_mark(writer, mark)
+    return writer.done()
+
+
+def decode_mark(state: bytes) -> Mark:
+    """Decode the store's state at the barrier. Raises WireError."""
+    return _read_mark(Reader(state))
 
 
 def _write_mark(writer: Writer, mark: Mark) -> None:

@@ -56,6 +56,7 @@ def majority_index(claims: dict[NodeId, int], data_set: DataSet, members: tuple[
 class Primary:
     """The state that all members of the configuration `ring` share.
 
+    first_report:    the report that was delivered first; None until then.
     attempt:         number of leader elections so far.
     claims:          member -> the highest log index that it claims to have on disk.
     needs:           member -> its NEED, for members that have not received the requested transfer, in order of
@@ -72,6 +73,7 @@ class Primary:
         self.local_mode = local_mode
         self.members = members
         self.reports: dict[NodeId, Report] = {}
+        self.first_report: Report | None = None
         self.choice: LeaderChoice | None = None
         self.attempt = 0
         self.ready: set[NodeId] = set()
@@ -93,6 +95,13 @@ class Primary:
         """
         if sender not in self.members or self.opened:
             return False
+        first = self.first_report
+        if report.same_lists:
+            if first is None:  # no honest member sends this
+                return False
+            report = replace(report, nodes=first.nodes, data_set=first.data_set, pending=first.pending)
+        elif first is None:
+            self.first_report = report
         self.reports[sender] = report
         if len(self.reports) < len(self.members):
             return False

@@ -26,6 +26,7 @@ from cfs.replication.messages import Health
 from cfs.replication.pending import PendingRequests, PendingWrite
 from cfs.replication.primary import Primary
 from cfs.replication.readiness import Readiness
+from cfs.replication.short_reports import shorten, waits_for_barrier
 from cfs.replication.voters import DataSetProposer, is_next_version
 from cfs.replication.witness import QuorumDevice
 from cfs.tree import scrub
@@ -69,6 +70,7 @@ class RingSession:
     propose_head:     the first bytes of every proposal in this configuration.
     levels:           the highest store level (cfs/limits.py) that each member supports; empty while unknown.
     wanted_level:     the level that this node needs.
+    shown_marks:      the majority marks that the members showed at the barrier; None until it has passed.
     """
 
     def __init__(self, context: ReplicaContext, primary: Primary, closed: bool, now: float) -> None:
@@ -78,6 +80,7 @@ class RingSession:
         self.quorate, self.verdict = False, ""
         self.levels: dict[NodeId, int] = {}
         self.wanted_level = 1
+        self.shown_marks: dict[NodeId, Mark] | None = None
         self._raise_proposed = False
         self.propose_head = wire.encode(primary.ring, wire.Propose(b""))
         self._store = context.store
@@ -89,6 +92,7 @@ class RingSession:
         self._events = context.events
         self._on_malformed = context.on_malformed
         self._logger = context.logger
+        self._reports_short = waits_for_barrier(self.me, primary.members)
         self._reported = False
         self._claimed: int | None = None
         self._unclaimed: deque[tuple[int, NodeId]] = deque(maxlen=_MAX_UNCLAIMED)  # where other members' writes end
@@ -120,8 +124,13 @@ class RingSession:
         stall = self._store.durability.stall_deadline() if self._readiness.announced else None
         if self.closed:
             return stall
-        report = self._report_at() if not self._reported else None
+        report = self._report_at() if self._owes_report else None
         return earliest(stall, report, self.catchup.retry_at, self._comparison.due(self.catchup.whole))
+
+    @property
+    def _owes_report(self) -> bool:
+        """True if a report is needed, and it does not have to wait for the barrier."""
+        return not self._reported and not (self._reports_short and self.shown_marks is None)
 
     def _report_at(self) -> float:
         """Return the time at which to send the report.
@@ -313,7 +322,7 @@ class RingSession:
 
     def update(self, now: float) -> None:
         """Take every action that the latest input has made possible. The session must not be closed."""
-        if not self._reported and now >= self._report_at():
+        if self._owes_report and now >= self._report_at():
             self._reported = True
             self._send_report()
         may_open = not self.device.refusal(self.primary, self._store.log)
@@ -354,6 +363,8 @@ class RingSession:
         report = self._store.make_report(
             self._data_set.nodes, self._seen_claims, self.me, device.configured, device.unbroken
         )
+        if self._reports_short and self.shown_marks is not None:
+            report = shorten(report, self.shown_marks, self.primary)
         self._send(report)
 
     def _claim(self, now: float) -> None:

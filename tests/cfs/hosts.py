@@ -62,6 +62,7 @@ class Node:
         self.life = 0
         self.shown = 0  # the highest log index a local read could have seen
         self.seen_claims: dict[int, int] = {}
+        self.barrier_states: dict[int, bytes] = {}  # received on the current ring
         self.timer: float | None = None
         self.attempts: dict[bytes, Attempt] = {}
         self.barriers: dict[int, int] = {}  # token -> index that must be visible

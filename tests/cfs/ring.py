@@ -20,9 +20,12 @@ from random import Random
 
 from cfs.limits import LEVEL
 from cfs.replica import Replica
+from cfs.replication import short_reports
 from tests.cfs.hosts import Node, Ring, Sent
 from transport.events import ConfigurationChange
 from transport.ids import RingId
+
+_BARRIER = b"barrier"
 
 
 class ScriptedRing:
@@ -46,6 +49,7 @@ class ScriptedRing:
         self.quorate = quorate
         self.parts: list[frozenset[int]] = [frozenset(nodes)]
         self.levels: dict[int, int] = {}  # of the store, that a node knows; the others know all
+        self.earlier_version: set[int] = set()  # nodes that show no state at the barrier
         self.linger: tuple[int, float] | None = (
             None  # when a ring breaks: the part that continues in it, and for how long
         )
@@ -208,6 +212,11 @@ class ScriptedRing:
         node.gathering = False
         change = ConfigurationChange(True, ring.id, ring.members, transitional_members=together)
         self._call(node, lambda r: r.on_configuration(change, self.now))
+        node.barrier_states = {}
+        node.queue = [queued for queued in node.queue if not queued[0].startswith(_BARRIER)]
+        if len(ring.members) > short_reports.FEW_MEMBERS:  # the store ignores the barrier of a smaller ring
+            state = b"" if node.id in self.earlier_version else node.replica.sync_state()
+            node.queue.append((_BARRIER + state, False))
         life = node.life
 
         def deliver() -> None:
@@ -260,7 +269,12 @@ class ScriptedRing:
             self._deliver(node, message)
 
     def _deliver(self, node: Node, message: Sent) -> None:
-        self._call(node, lambda r: r.receive(message.sender, message.payload, self.now))
+        if not message.payload.startswith(_BARRIER):
+            self._call(node, lambda r: r.receive(message.sender, message.payload, self.now))
+        elif node.ring is not None:
+            node.barrier_states[message.sender] = message.payload[len(_BARRIER) :]
+            if len(node.barrier_states) == len(node.ring.members):
+                self._call(node, lambda r: r.sync_activate(node.barrier_states, self.now))
 
     def _pass_token(self, node: Node, life: int, ring: Ring) -> None:
         """Deliver the claims, some of them outdated, as the token does."""

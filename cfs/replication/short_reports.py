@@ -1,0 +1,52 @@
+"""Shortens the reports of a large ring, so that their size does not depend on the number of nodes.
+
+Every member reads every report, and a full report has three lists with an entry for each node. So in a large ring, only
+the lowest member sends a full report. The others wait for the barrier, at which each member shows its majority mark.
+Then they omit the marks that prove no rollback, and the lists that are equal to those of the first report. The leader
+election has the same result as with full reports (docs/protocol-store.md, "Short reports").
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from cfs.log.log import Mark
+from cfs.replication.messages import Report, decode_mark
+from cfs.replication.primary import Primary
+from transport.errors import WireError
+from transport.ids import NodeId
+
+FEW_MEMBERS = 9  # up to this many send full reports at once, which saves a rotation of the token
+
+
+def waits_for_barrier(me: NodeId, members: tuple[NodeId, ...]) -> bool:
+    """Return True if this member sends a short report after the barrier."""
+    return len(members) > FEW_MEMBERS and me != members[0]
+
+
+def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:
+    """Return the marks that the members showed at the barrier. Earlier versions show none."""
+    marks: dict[NodeId, Mark] = {}
+    for node, state in states.items():
+        try:
+            marks[node] = decode_mark(state)
+        except WireError:
+            continue  # this member is treated like one of an earlier version
+    return marks
+
+
+def shorten(report: Report, shown: Mapping[NodeId, Mark], primary: Primary) -> Report:
+    """Return the report without the parts that no member needs.
+
+    shown: the result of `read_marks`. Only a member that is listed there can read a report without its lists.
+    """
+    members = frozenset(primary.members)
+    known = {
+        node: mark
+        for node, mark in report.known.items()
+        if node in members and (node not in shown or mark > shown[node])
+    }
+    first = primary.first_report
+    same = first is not None and members <= shown.keys() and report.has_lists_of(first)
+    return replace(report, known=known, same_lists=same)
