@@ -4,6 +4,7 @@ Every node sends all its views (views.py) and computes its clique (cliques.py). 
 members' incarnations. Consensus is reached when all members make the same offer. The member with the lowest id then
 issues the commit token. A changed offer is sent immediately; in a larger cluster, some jitter keeps the nodes from all
 sending at the same time. Offers are repeated at an interval that grows from `join` to four times that value.
+A large cluster sends fewer joins (pace.py).
 
 Gathering terminates for every reachability graph. The clique depends only on the reachability rows in the joins, so all
 nodes compute the same clique once the rows stop changing. A node that does not agree within `consensus` is *suspended*:
@@ -13,13 +14,19 @@ clique again. An unreachable node does not appear in any row, so no node waits f
 
 from __future__ import annotations
 
+from math import inf
+
 from transport.ids import NodeId
 from transport.totem.context import RingContext
 from transport.totem.joins import CommitToken
+from transport.totem.pace import FEW, JoinPace, join_gap
 from transport.totem.views import Offer, Views
 
 JITTER_PER_NODE = 0.0002  # seconds of jitter before a changed join is sent, per configured node
 FRESH = 0.200  # seconds; messages received this shortly before a gather count as part of it
+BURST = 2  # joins of a gather that are never delayed: enough for a single change of the membership
+REPEAT_GAP = 0.25  # join gaps that are added to the interval between repetitions
+SEARCH_GAP = 0.2  # join gaps between two searches of the full reachability graph
 SUSPENSION_MAX = 60.0
 
 
@@ -69,9 +76,11 @@ class Gather:
     """The gather phase. `clique` is this node's offer."""
 
     __slots__ = (
+        "_all_at",
         "_ctx",
         "_incarnations",
         "_interval",
+        "_pace",
         "_views",
         "changed_at",
         "clique",
@@ -80,6 +89,7 @@ class Gather:
         "pending_until",
         "reason",
         "retry_at",
+        "search_at",
         "started",
         "used_stamps",
     )
@@ -89,6 +99,7 @@ class Gather:
     ) -> None:
         self._ctx = ctx
         self._views = views
+        self._pace = JoinPace(ctx, BURST)
         self.used_stamps = base  # node -> (incarnation, stamp) of joins already used by earlier attempts
         self.reason = reason
         self.started = now
@@ -99,11 +110,16 @@ class Gather:
         self.pending_token: CommitToken | None = None  # acceptable, but waiting for leases to expire or for the disk
         self.pending_until = now
         self.retry_at: float | None = None  # when to check again whether the ring can be formed
+        self.search_at = now  # the clique is not computed again before this time, unless a join is due
         self._interval = ctx.config.join
+        self._all_at = now  # from this time on, the next join goes to all nodes
 
     def update_clique(self, now: float) -> bool:
         """Compute this node's clique. Return True if it has changed."""
+        searches = self._views.searches
         clique = self._views.clique(self._ctx.nodes, (), self.started - FRESH)
+        if self._views.searches != searches:
+            self.search_at = now + SEARCH_GAP * join_gap(self._ctx)
         self._incarnations = tuple(map(self._views.incarnation, clique))
         if clique == self.clique:
             return False
@@ -114,15 +130,30 @@ class Gather:
         return True
 
     def schedule_join(self, now: float) -> None:
-        """Schedule an early join, because this node has something new to report."""
+        """Schedule an early join to all nodes, because this node has something new to report."""
         spread = JITTER_PER_NODE * len(self._ctx.nodes) if len(self._ctx.nodes) > 8 else 0.0
         self._interval = self._ctx.config.join
-        self.join_at = min(self.join_at, now + spread * self._ctx.random_fraction())
+        self._all_at = min(self._all_at, self._pace.earliest(now + spread * self._ctx.random_fraction()))
+        self.join_at = min(self.join_at, self._all_at)
 
-    def on_join_sent(self, now: float) -> None:
-        """Schedule the next join."""
-        self.join_at = now + self._interval * (0.9 + 0.2 * self._ctx.random_fraction())
-        self._interval = min(1.5 * self._interval, 4 * self._ctx.config.join)
+    def take_join_targets(self, others: tuple[NodeId, ...], now: float) -> tuple[NodeId, ...]:
+        """Return the nodes that get the join that is due, and schedule the next one.
+
+        In a large cluster, most repetitions go only to the representative, which needs every offer, and to the last few
+        nodes that have not agreed. All others would read them while the commit token waits.
+        """
+        ctx, gap = self._ctx, join_gap(self._ctx)
+        to_all = now >= self._all_at or not gap
+        if to_all:
+            self._pace.on_sent(now)
+            self._all_at = now + self._patience() / 2 if gap else inf
+        repeat_at = now + (self._interval + REPEAT_GAP * gap) * (0.9 + 0.2 * ctx.random_fraction())
+        self.join_at = min(repeat_at, self._all_at)
+        self._interval = min(1.5 * self._interval, 4 * ctx.config.join)
+        if to_all:
+            return others
+        missing = self.not_agreed(now)
+        return tuple(node for node in others if node == self.clique[0] or (len(missing) <= FEW and node in missing))
 
     def has_agreed(self, node: NodeId, now: float) -> bool:
         """Return True if the last join from `node` belongs to this gather and offers exactly this node's clique."""
@@ -138,7 +169,7 @@ class Gather:
         incarnation, stamp = self.used_stamps.get(node, (-1, -1))
         if offer.incarnation == incarnation and offer.stamp <= stamp:
             return True
-        return now - offer.at > max(self._ctx.config.consensus, 10 * self._ctx.config.join)
+        return now - offer.at > max(self._patience(), 10 * self._ctx.config.join)
 
     def not_agreed(self, now: float) -> list[NodeId]:
         """Return the members of this node's clique that have not agreed yet."""
@@ -146,5 +177,9 @@ class Gather:
 
     def deadline(self) -> float:
         """Return the time at which this node stops waiting for members that have not agreed."""
-        patience = self._ctx.config.consensus
+        patience = self._patience()
         return min(self.changed_at + patience, max(self.started + 3 * patience, self.changed_at + patience / 4))
+
+    def _patience(self) -> float:
+        """Return the consensus timeout, plus the time for which the pace may delay a row and then an offer."""
+        return self._ctx.config.consensus + 2 * join_gap(self._ctx)

@@ -312,14 +312,14 @@ class Membership:
         gather = self.phase
         if not isinstance(gather, Gather):
             return  # an earlier step has already formed the ring
+        if now < min(gather.search_at, gather.join_at):
+            gather.retry_at = gather.search_at
+            return
         if gather.update_clique(now):
             self.views.own.stamp += 1
-        others = self.other_nodes()
-        if now >= gather.join_at:
-            gather.on_join_sent(now)
-            if others:
-                self.ctx.out.append(Send(others, self.make_join(True, now).encode(now), "join"))
-                self.ctx.stats.joins_sent += 1
+        if now >= gather.join_at and (to := gather.take_join_targets(self.other_nodes(), now)):
+            self.ctx.out.append(Send(to, self.make_join(True, now).encode(now), "join"))
+            self.ctx.stats.joins_sent += 1
         if gather.pending_token is not None:
             if now < gather.pending_until:
                 self._check_commit_token(gather.pending_token, now)

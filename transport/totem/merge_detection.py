@@ -24,9 +24,11 @@ from math import inf
 from transport.core import earliest
 from transport.ids import NodeId
 from transport.totem.context import RingContext
+from transport.totem.pace import JoinPace, join_gap
 from transport.totem.views import Views
 
 ANNOUNCE_DELAY = 0.030  # seconds before a changed view is announced, to include further changes
+SPREAD_GAPS = 6.0  # join gaps (pace.py) over which announcements without urgent news are spread
 REPEAT = 0.200  # seconds before an announcement is repeated while outside nodes are reachable; doubles each time
 REPEAT_MAX = 0.800
 SETTLE_GROW = 0.050  # seconds before a merge that only adds nodes
@@ -70,6 +72,7 @@ class MergeDetection:
         "_inside",
         "_merge_at",
         "_merge_since",
+        "_pace",
         "_repeat",
         "_tried",
         "_views",
@@ -78,6 +81,7 @@ class MergeDetection:
     def __init__(self, ctx: RingContext, views: Views) -> None:
         self._ctx = ctx
         self._views = views
+        self._pace = JoinPace(ctx, 1)
         self._inside: frozenset[NodeId] = frozenset()
         self._failures: dict[_Outsiders, _Failure] = {}  # failed merges
         self._tried: _Outsiders | None = None  # the nodes that the current gather is meant to add
@@ -111,7 +115,7 @@ class MergeDetection:
         self._tried = None
         self._evaluated_version = -1
         self._detect_at = now + self._interval()
-        self._announce_at = now + ANNOUNCE_DELAY  # rows may have changed while the ring was being formed
+        self._announce_at = now + self._announce_delay()  # rows may have changed while the ring was being formed
         self._repeat = REPEAT
 
     def missed_nodes(self, members: tuple[NodeId, ...]) -> set[NodeId]:
@@ -131,8 +135,18 @@ class MergeDetection:
     def on_view_changed(self, now: float) -> None:
         """Schedule an announcement of this node's changed view."""
         self._repeat = REPEAT
-        if self._announce_at is None or self._announce_at > now + ANNOUNCE_DELAY:
-            self._announce_at = now + ANNOUNCE_DELAY
+        self._announce_at = earliest(self._announce_at, now + self._announce_delay())
+
+    def _announce_delay(self) -> float:
+        """Return the seconds before this node's view is announced.
+
+        A node that reaches exactly the members has no urgent news. In a large ring, such announcements are spread over
+        some time. Otherwise, all members would send them together with their messages for the barrier and the store.
+        """
+        gap = join_gap(self._ctx)
+        if not gap or self._views.own.row | {self._ctx.me} != self._inside:
+            return ANNOUNCE_DELAY
+        return ANNOUNCE_DELAY + gap * (1 + SPREAD_GAPS * self._ctx.random_fraction())
 
     def detect_now(self, now: float) -> None:
         """Send the next merge detection message without waiting for its interval."""
@@ -219,6 +233,8 @@ class MergeDetection:
         that are held down get both. Otherwise, they would keep trying to join the ring.
         """
         to: set[NodeId] = set()
+        if now < self._pace.earliest(now):
+            return to
         if self._announce_at is not None and now >= self._announce_at:
             self._announce_at = None
             to |= held_down.union(members, self._views.own.row)
@@ -231,8 +247,14 @@ class MergeDetection:
                 node for lower in members if lower < me and (view := table.get(lower)) is not None for node in view.row
             }
             to |= held_down.union(self._views.own.row - set(members) - covered)
-        return to.intersection(self._ctx.nodes) - {self._ctx.me}
+        to = to.intersection(self._ctx.nodes) - {self._ctx.me}
+        if to:
+            self._pace.on_sent(now)
+        return to
 
     def next_timeout(self) -> float | None:
         detect_at = None if self._ctx.nodes.keys() <= self._inside else self._detect_at  # no node is missing
-        return earliest(self._announce_at, detect_at, self._merge_at, self._give_up_at, self._evaluate_at)
+        send_at = earliest(self._announce_at, detect_at)
+        if send_at is not None:
+            send_at = self._pace.earliest(send_at)
+        return earliest(send_at, self._merge_at, self._give_up_at, self._evaluate_at)

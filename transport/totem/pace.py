@@ -1,0 +1,39 @@
+"""Limits how often a node of a large cluster sends joins and searches for cliques.
+
+Every node reads the join of every other node, and a join has a row for each node. While many nodes start, rows change
+all the time. If every change were sent at once, reading would delay the pings, paths would go down, and more rows would
+change. A delayed join contains all changes so far, so it loses nothing. Small clusters have no limit.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from transport.totem.context import RingContext
+
+FEW = 9  # configured nodes up to which joins have no limit
+GAP_PER_NODE = 0.4  # `join` intervals for each further node
+GAP_MAX = 10.0  # `join` intervals
+
+
+def join_gap(ctx: RingContext) -> float:
+    """Return the least average number of seconds between two joins of this node."""
+    return ctx.config.join * min(GAP_PER_NODE * max(0, len(ctx.nodes) - FEW), GAP_MAX)
+
+
+class JoinPace:
+    """A token bucket that permits `burst` joins at once, and then one per `join_gap`."""
+
+    __slots__ = ("_burst", "_ctx", "_full_at")
+
+    def __init__(self, ctx: RingContext, burst: int) -> None:
+        self._ctx = ctx
+        self._burst = burst
+        self._full_at = -inf
+
+    def earliest(self, wanted: float) -> float:
+        """Return the first time from `wanted` on at which a join may be sent."""
+        return max(wanted, self._full_at - (self._burst - 1) * join_gap(self._ctx))
+
+    def on_sent(self, now: float) -> None:
+        self._full_at = max(self._full_at, now) + join_gap(self._ctx)
