@@ -195,7 +195,10 @@ class _Loader:
         used = sorted({link for _, n in nodes for link in n.addresses()})
         if not used and not self.problems:
             self._problem(nodelist_at, "No interfaces defined")
-        links = {k: link_config(k, *interfaces.get(k, (Interface(), totem_at)), settings, self.problems) for k in used}
+        links = {
+            k: link_config(k, *interfaces.get(k, (Interface(), totem_at)), settings, len(nodes), self.problems)
+            for k in used
+        }
         votes = {n.nodeid or 0: n.quorum_votes for _, n in nodes}
         complete = 0 < len(votes) == len(nodelist_at.named("node")) and min(votes) > 0 and max(votes) <= MAX_NODE_ID
         # Without all votes, most errors would only be consequences of those about the nodes.

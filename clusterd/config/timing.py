@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from clusterd.config.parser import Problem, Section
 from clusterd.config.sections import Interface, Totem
-from transport.config import DEFAULT_TOKEN, LinkConfig, TotemConfig
+from transport.config import DEFAULT_TOKEN, MANY_NODES, LinkConfig, TotemConfig, longest_ping_interval
 from transport.ids import FIRST_PORT
 
 TOKEN_MS = round(DEFAULT_TOKEN * 1000)
@@ -108,18 +108,20 @@ def totem_config(
 
 
 def link_config(
-    link: int, given: Interface, section: Section, totem: TotemConfig, problems: list[Problem]
+    link: int, given: Interface, section: Section, totem: TotemConfig, nodes: int, problems: list[Problem]
 ) -> LinkConfig:
     """Return the settings of one link.
 
     By default, pings are sent at intervals of 0.12 * token, and a path is down after token / 2 without a pong. An idle
     token is held for at most token / 8. If pings are due earlier, the token is passed on together with them, so that
-    the node wakes up only once.
+    the node wakes up only once. A large cluster pings less often (see MANY_NODES).
     """
     timeout = given.knet_ping_timeout / 1000 if given.knet_ping_timeout else totem.token / 2
-    interval = (
-        given.knet_ping_interval / 1000 if given.knet_ping_interval else round(min(0.12 * totem.token, timeout / 3), 6)
-    )
+    if nodes > MANY_NODES:
+        default = min(longest_ping_interval(totem.token, nodes), 0.8 * timeout)
+    else:
+        default = min(0.12 * totem.token, timeout / 3)
+    interval = given.knet_ping_interval / 1000 if given.knet_ping_interval else round(default, 6)
     if interval >= timeout:
         problems.append(
             Problem(
@@ -135,6 +137,7 @@ def link_config(
         ping_interval=interval,
         ping_timeout=timeout,
         pong_count=given.knet_pong_count or PONG_COUNT,
+        steady=nodes > MANY_NODES,
     )
 
 

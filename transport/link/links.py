@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from transport.bursts import Bursts
-from transport.config import LONGEST_PING_INTERVAL, TransportConfig
+from transport.config import TransportConfig, longest_ping_interval
 from transport.core import Entropy, Log
 from transport.errors import WireError
 from transport.events import Beat, MergingChange, PathChange, RestoreSuspected
@@ -136,7 +136,7 @@ class Links:
                 self.events.append(RestoreSuspected(peer))
             self._queue_message(_QueuedMessage(peer, path, packets.PONG, source, message.id))
             self._on_path_changed(peer, path, before, now)
-            if path.up and self._pings_together_with(peer):
+            if path.up and not path.timing.steady and self._pings_together_with(peer):
                 self._align_pings(now)
         elif isinstance(message, packets.Pong):
             self._on_pong(peer, path, message, now)
@@ -512,9 +512,10 @@ class Links:
 
     def limit_ping_intervals(self, exclusion: float, now: float) -> None:
         """Ping often enough to renew quorum verdicts, because a member excludes nodes after `exclusion` seconds."""
-        if exclusion * LONGEST_PING_INTERVAL == self._longest_interval:
+        longest = longest_ping_interval(exclusion, len(self._config.nodes))
+        if longest == self._longest_interval:
             return
-        self._longest_interval = exclusion * LONGEST_PING_INTERVAL
+        self._longest_interval = longest
         for (node, link), path in self._paths.items():
             self._configure(self._peers[node], link, path.configured, now)
         self._set_deadline()

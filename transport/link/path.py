@@ -200,6 +200,9 @@ class Path:
     def _is_probing(self, now: float) -> bool:
         return self.mtu.is_probing(now) or (self.up and self.trains.in_progress)
 
+    def _probe_interval(self) -> float:
+        return self.timing.ping_interval if self.timing.steady else _PROBE_INTERVAL
+
     def _next_tick(self, now: float, busy: bool = False) -> float:
         """Return the time of the next tick.
 
@@ -207,7 +210,7 @@ class Path:
         """
         interval = self.timing.ping_interval
         if busy:
-            interval = min(interval, _PROBE_INTERVAL)
+            interval = min(interval, self._probe_interval())
         elif not self.up and now - self.since > _SLOW_AFTER and not self.is_receiving(now):
             interval = max(interval, _SLOW_EVERY)
         offset = self._phase * interval
@@ -323,7 +326,7 @@ class Path:
         self.down_by_refusal = False
         if not ping.receiving and self._pongs_in_row == 0:
             self.reason, self.reason_until = self._one_way_reason(), now + _REASON_LIFE
-        if now - self._ping_sent_at > self.timing.ping_interval / 2:
+        if now - self._ping_sent_at > self.timing.ping_interval / 2 and not self.timing.steady:
             self.ping_now(now)
         self._try_up(now)
 
@@ -419,7 +422,7 @@ class Path:
         """Record a datagram larger than `mtu.safe_payload`. Return True if `due` is now earlier."""
         if not self.mtu.on_datagram_sent(size) or not self.up:
             return False
-        sooner = max(now, self._ping_sent_at + _PROBE_INTERVAL)  # the next regular ping may be too late
+        sooner = max(now, self._ping_sent_at + self._probe_interval())  # the next regular ping may be too late
         if self._next_ping <= sooner:
             return False
         self._next_ping = sooner
@@ -443,7 +446,7 @@ class Path:
 
     def _probe_timeout(self) -> float:
         """Return the time in seconds after which the answer to a probe counts as missing."""
-        wait = max(0.9 * min(self.timing.ping_interval, _PROBE_INTERVAL), 3 * (self.quality.latency or 0.0))
+        wait = max(0.9 * min(self.timing.ping_interval, self._probe_interval()), 3 * (self.quality.latency or 0.0))
         return min(wait, self.timing.ping_timeout)
 
     def on_probe_acked(self, number: int, now: float) -> None:

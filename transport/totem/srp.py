@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 
-from transport.config import TotemConfig
+from transport.config import MANY_NODES, TotemConfig
 from transport.core import Entropy, Log, earliest
 from transport.errors import Refused, WireError
 from transport.ids import NO_RING, NodeId, RingId
@@ -31,6 +31,7 @@ from transport.totem.recovery import Recovery
 from transport.totem.stats import Send, Stats
 
 LEAST_FRAME = 256
+SLOW_TOKENS = 32  # resent tokens that count as one lost frame in a large ring
 STARVING = 1.0  # token timeouts after which a member that keeps requesting a missing message is not up to date
 WITHDRAW = 3.0  # token timeouts after which such a member leaves the ring
 
@@ -112,9 +113,13 @@ class Srp:
         return len(self._ctx.backlog)
 
     def resent_total(self) -> int:
-        """Return how many frames from or through this node had to be resent so far, because a member lacked them."""
+        """Return how many frames from or through this node had to be resent so far, because a member lacked them.
+
+        A large ring also resends tokens that are merely slow, so only some of them count.
+        """
         stats = self._ctx.stats
-        return stats.answered + stats.returned + stats.tokens_resent
+        slow = SLOW_TOKENS if len(self._ctx.nodes) > MANY_NODES else 1
+        return stats.answered + stats.returned + stats.tokens_resent // slow
 
     def lag(self, member: NodeId) -> int:
         """Return how many messages of the current ring a member may lack, or 0 if the member is not in the ring."""

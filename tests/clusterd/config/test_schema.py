@@ -438,3 +438,12 @@ def test_only_the_first_hundred_warnings_are_reported():
     """Further unknown keys are only counted."""
     found = load_config((three() + "".join(f"k{n}: 1\n" for n in range(5_000))).encode(), NodeSelector("n1"))
     assert len(found.warnings) == MAX_PROBLEMS + 1 and found.warnings[-1].endswith(" more")
+
+
+@pytest.mark.parametrize(("count", "interval", "steady"), [(20, 0.072, False), (21, 0.24, True)])
+def test_a_large_cluster_pings_less_often(count: int, interval: float, steady: bool):
+    """A dead node's paths still go down before its token counts as lost (docs/timing.md)."""
+    transport = config_of(BASE + nodelist(*map(node, range(1, count + 1)))).transport
+    link = transport.links[0]
+    assert (link.ping_interval, link.steady) == (interval, steady)
+    assert link.ping_interval + link.ping_timeout < transport.totem.token

@@ -9,6 +9,7 @@ import pytest
 from tests.transport.link.net import Net, up_net
 from transport.config import LinkConfig
 from transport.link.events import format_address
+from transport.link.packets import PING
 
 TIMEOUT, INTERVAL = LinkConfig(0, 0).ping_timeout, LinkConfig(0, 0).ping_interval
 
@@ -99,3 +100,14 @@ def test_rows_show_addresses_and_counters() -> None:
     assert rows[0].active and not rows[1].active
     assert rows[0].tx_packets > 20 and rows[0].rx_bytes > 20 * 42
     assert format_address(("fd00::1", 5405)) == "[fd00::1]:5405"
+
+
+@pytest.mark.parametrize("trouble", ["none", "one way", "small MTU"])
+def test_steady_pings_keep_their_interval(trouble: str) -> None:
+    """Trouble causes no additional pings in a large cluster, where they would add to an overload."""
+    net = Net(3, timing={"ping_interval": 0.24, "steady": True})
+    net.lost = lambda sender, receiver, link: trouble == "one way" and (sender, receiver) == (1, 2)
+    net.mtu = lambda sender, receiver, link: 1300 if trouble == "small MTU" else 65535
+    net.run(4.8)
+    pings = [send for _, node, send in net.log if (node, send.peer, send.payload[0]) == (1, 2, PING)]
+    assert 19 <= len(pings) <= 22

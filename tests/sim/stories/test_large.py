@@ -1,0 +1,30 @@
+"""Tests clusters that are large enough for short reports, paced joins and steady pings."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.stories.story import Story
+from transport.config import MANY_NODES
+
+
+@pytest.mark.turn(4)
+def test_a_large_cluster_loses_a_node_and_splits(story: Story) -> None:
+    """The remaining nodes stay quorate (L2), and no write is lost when the parts merge."""
+    count = MANY_NODES + 1
+    s = story(count)
+    s.formed()
+    first = s.acked(2, "x")
+    s.kill(1)
+    for _ in range(30):
+        s.run(0.05)
+        assert s.quorate() == set(range(2, count + 1))
+    s.start(1)
+    s.formed()
+    s.split([1, 2, 3], list(range(4, count + 1)))
+    s.run(2.0)
+    s.refused(1, "x")
+    second = s.acked(count, "y")
+    s.heal()
+    s.converges()
+    assert s.visible(first) == s.visible(second) == set(range(1, count + 1))
