@@ -194,6 +194,22 @@ BUDGETS: Sequence[Budget] = (
     *_idle("mount", "clusterd-mount"),
     *_idle("web service", "clusterd-web"),
     Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), 0.0),
+    Budget(
+        "real daemons that form, deliver and lose a node",
+        FigureKey("scale", "real daemons", "largest cluster", "value", "nodes"),
+        32.0,
+    ),
+    Budget(
+        "32 real daemons: SIGKILL to the new verdict",
+        FigureKey("scale", "32 nodes", "killed to new verdict", "value", "ms"),
+        1.5,
+        "model, this machine",
+    ),
+    Budget(
+        "64 simulated nodes on slow machines form a ring",
+        FigureKey("scale", "64 nodes, simulated slow machines", "all started to one ring", "value", "s"),
+        5.0,
+    ),
     _mount("create 1 kB, durable", "create 1 kB", 1.0, "pmxcfs"),
     _mount("open, read 1 kB, close", "open, read 1 kB, close", 0.1, "pmxcfs"),
     _mount("read 1 kB of an open file", "read 1 kB of an open file", 0.1, "pmxcfs"),

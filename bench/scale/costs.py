@@ -145,6 +145,10 @@ class Costs:
             prices[place] = price
         return Costs(tuple(prices), self.sooner)
 
+    def scaled(self, factor: float) -> Costs:
+        """Return the costs of code that needs `factor` times as long for everything."""
+        return Costs(tuple(price * factor for price in self.prices), self.sooner)
+
     def to_row(self) -> dict[str, float]:
         """Return microseconds by kind, and the share, for the results file. `from_row` is the inverse."""
         return {kind: price * 1e6 for kind, price in zip(KINDS, self.prices, strict=True)} | {_SOONER: self.sooner}
@@ -153,6 +157,10 @@ class Costs:
     def from_row(cls, row: Mapping[str, float]) -> Self:
         """Return the costs from a results line. Raises KeyError if a price is missing."""
         return cls(tuple(row[kind] / 1e6 for kind in KINDS), row[_SOONER])
+
+
+SLOW_MACHINE = Costs((409e-6, 0.0, 90e-6, 0.0, 0.0, 0.0, 0.0, 3e-6, 1.3e-3 / 64, 9e-3 / 64**2, 625e-6), 0.68)
+"""Pure Python on a Xeon at 2.0 GHz. Joins and searches have the prices of a slow hour, three times the usual ones."""
 
 
 def fit(parts: Iterable[Sums]) -> Costs:

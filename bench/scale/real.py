@@ -25,6 +25,7 @@ from bench.scale.trial import INTERVAL, SIZE, UNDER_WAY, TrialResult, Usage
 from bench.stats import median
 from bench.usage import Usage as Used
 
+CROWDED = 8  # daemons per core
 SETTLE = 3.0  # seconds before the first measurement: path MTU search, first checkpoints
 
 
@@ -54,21 +55,21 @@ def costs(place: Path) -> Costs:
 def run(nodes: int, options: Options, seconds: float, code: Path | None) -> tuple[TrialResult, float]:
     """Run a cluster and measure it. Return the figures, and the memory of the median daemon in MiB.
 
+    Forming counts from the moment at which the last daemon has loaded its code and opened its socket.
+
     seconds: duration of each part.
     code:    a compiled copy to run instead of the sources.
     Raises Trouble.
     """
     found = TrialResult(nodes)
-    began = time.monotonic()
     with places.make(nodes) as place, Clusterd(place, options.directory, True, options.settings, code) as ring:
-        found.formed = time.monotonic() - began
+        found.formed = time.time() - max(Path(ring.cluster.lab.socket(node)).stat().st_mtime for node in ring.ids)
         time.sleep(SETTLE)
         found.idle = _usage(ring, lambda: time.sleep(seconds))
         memory = median(Used.of(ring.processes(node)).rss / 1024 for node in ring.ids)
         found.load = _usage(ring, lambda: _load(ring, seconds, found))
-        flood = ring.flood(SIZE, max(2, UNDER_WAY // nodes), min(seconds, 2.0))
-        marks = [seen.marks for seen in flood.values()]
-        found.messages_per_s = min((last[1] - first[1]) / ((last[0] - first[0]) / 1e9) for first, last in marks)
+        if not is_crowded(nodes):
+            found.messages_per_s = _flood(ring, min(seconds, 2.0))
         victim, others = nodes, ring.ids[:-1]
         with ring.watching() as verdicts:
             at = time.monotonic_ns()
@@ -76,6 +77,20 @@ def run(nodes: int, options: Options, seconds: float, code: Path | None) -> tupl
             told = verdicts.first(others, lambda v: v.quorate and list(v.members) == others, at, 30.0)
             found.killed = (max(verdict.at for verdict in told.values()) - at) / 1e9
     return found, memory
+
+
+def is_crowded(nodes: int) -> bool:
+    """Return True if so many daemons share a core that the token would wait longer than its timeout under full load."""
+    return nodes > CROWDED * len(os.sched_getaffinity(0))
+
+
+def _flood(ring: Clusterd, seconds: float) -> float:
+    """Return the messages per second that the slowest node delivers under full load. Raises Trouble."""
+    flood = ring.flood(SIZE, max(2, UNDER_WAY // len(ring.ids)), seconds)
+    if len({seen.hash for seen in flood.values()}) > 1:
+        raise Trouble("the nodes delivered different messages under full load")
+    marks = [seen.marks for seen in flood.values()]
+    return min((last[1] - first[1]) / ((last[0] - first[0]) / 1e9) for first, last in marks)
 
 
 def _usage(ring: Clusterd, part: Callable[[], None]) -> Usage:
@@ -91,8 +106,10 @@ def _usage(ring: Clusterd, part: Callable[[], None]) -> Usage:
 
 
 def _load(ring: Clusterd, seconds: float, found: TrialResult) -> None:
-    """Send one message every INTERVAL, from the nodes in turn."""
+    """Send one message every INTERVAL, from the nodes in turn. Raises Trouble if the nodes disagree on the order."""
     times = ring.measure(ring.ids, int(seconds / INTERVAL), SIZE, int(INTERVAL * 1e9))
+    if len({seen.got_seq.tobytes() for seen in times.values()}) > 1:
+        raise Trouble("the nodes delivered the messages in different orders")
     due = {seq: at for seen in times.values() for seq, at in zip(seen.sent_seq, seen.due_at, strict=True)}
     got = {node: dict(zip(seen.got_seq, seen.got_at, strict=True)) for node, seen in times.items()}
     for seq, at in sorted(due.items()):

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import gc
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from random import Random
 
@@ -48,6 +49,7 @@ class Setup:
     cores:             None: each node has a machine of its own; otherwise all share one with this many cores.
     idle, load, flood: seconds of each part; 0 skips it.
     changes:           include the failures at the end.
+    returns:           let the killed node return and leave again. Real daemons are only killed.
     """
 
     nodes: int
@@ -60,6 +62,7 @@ class Setup:
     load: float = 2.0
     flood: float = 0.3
     changes: bool = True
+    returns: bool = True
 
 
 @dataclass(slots=True)
@@ -100,10 +103,22 @@ class TrialResult:
 
 def run(setup: Setup) -> TrialResult:
     """Run a trial. Raises Stuck."""
+    with _without_collector():
+        return Trial(setup).run()
+
+
+def form(setup: Setup) -> float:
+    """Run only the start of a trial, and return TrialResult.formed. Raises Stuck."""
+    with _without_collector():
+        return Trial(setup).form()
+
+
+@contextmanager
+def _without_collector() -> Iterator[None]:
     enabled = gc.isenabled()
     gc.disable()  # a run keeps almost everything it creates until its end
     try:
-        return Trial(setup).run()
+        yield
     finally:
         if enabled:
             gc.enable()
@@ -144,12 +159,15 @@ class Trial:
 
     # -- the parts of a run ------------------------------------------------------------------------------------
 
-    def run(self) -> TrialResult:
-        setup = self._setup
-        found = TrialResult(setup.nodes)
+    def form(self) -> float:
+        """Start all nodes, and return the seconds until they have formed one ring."""
         for machine in self.machines.values():
             self.clock.at(self._random.uniform(0.0, 0.3), machine.start)
-        found.formed = self._until_members(self.ids, 0.0)
+        return self._until_members(self.ids, 0.0)
+
+    def run(self) -> TrialResult:
+        setup = self._setup
+        found = TrialResult(setup.nodes, self.form())
         for machine in self.machines.values():
             machine.call(_join)
         self._until(lambda: all(self._members.get(node) == len(self.ids) for node in self.ids), "a group of all")
@@ -173,6 +191,8 @@ class Trial:
         at = self.clock.now
         self.machines[victim].kill()
         found.killed = self._until_members(others, at)
+        if not self._setup.returns:
+            return
         self._pass(0.5)
         at = self.clock.now
         self.machines[victim].start()

@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from bench.scale import gathering
-from bench.scale.costs import KINDS, SIZE, Costs, Sums, fit
+from bench.scale.costs import KINDS, SIZE, SLOW_MACHINE, Costs, Sums, fit
 from bench.scale.lan import Cable, Processors, Wire
-from bench.scale.trial import Setup, run
+from bench.scale.trial import Setup, form, run
 from tests.sim.clock import Clock
 from tests.sim.network import address_of
 from transport.totem.joins import Join
@@ -129,3 +129,9 @@ def test_no_measured_join_is_outdated() -> None:
     ids, votes = range(1, 9), dict.fromkeys(range(1, 9), 1)
     views = gathering._views(Random(1), ids)
     assert all(views.merge(Join.decode(gathering._join(turn, ids), 0.0), votes, 0.0) for turn in range(9))
+
+
+@pytest.mark.turn(8)
+def test_64_nodes_that_start_together_form_a_ring_on_slow_machines() -> None:
+    """The joins of 64 nodes must not keep them so busy that paths go down. The limit is that of bench/budgets.py."""
+    assert form(Setup(64, SLOW_MACHINE)) <= 5.0
