@@ -32,6 +32,7 @@ DIE_WITH_US = ["setpriv", "--pdeathsig", "KILL", "--"]  # from util-linux; it us
 __all__ = ["DIE_WITH_US", "ROOT", "Cluster", "Trouble"]
 
 _PATIENCE = 30.0  # seconds for a cluster to form
+_LOADING = 1.0  # further seconds for each daemon, because all load their code on the same cores
 _LEAVE = 5.0  # seconds for a clean leave
 
 
@@ -224,7 +225,8 @@ class Cluster:
 
     def whole(self) -> None:
         """Wait until all nodes form one quorate, writable cluster and all agents are in one group. Raises Trouble."""
-        give_up = time.monotonic() + _PATIENCE
+        patience = _PATIENCE + _LOADING * len(self.ids)
+        give_up = time.monotonic() + patience
         for ident in self.ids:
             while lacking := self._lacks(ident):
                 status = self._processes[ident].poll()
@@ -232,7 +234,7 @@ class Cluster:
                     text = Path(self.lab.log(ident)).read_text(encoding="utf-8", errors="replace")
                     raise Trouble(f"node {ident} ended with status {status}; end of its log:\n{text[-1500:]}")
                 if time.monotonic() > give_up:
-                    raise Trouble(f"no complete cluster after {_PATIENCE:g} s: {lacking}")
+                    raise Trouble(f"no complete cluster after {patience:g} s: {lacking}")
                 time.sleep(0.02)
         if self._measured:
             self.request_all("join", 10.0, members=self.ids)
