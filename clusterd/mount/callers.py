@@ -9,6 +9,8 @@ import os
 import re
 from pathlib import Path
 
+from clusterd.host.kernel import open_process
+
 _HEAD = 256
 """Bytes to read from /proc/PID/status: enough to include the Tgid line."""
 _TGID = re.compile(rb"^Tgid:\s*([0-9]+)", re.MULTILINE)
@@ -26,7 +28,7 @@ class Callers:
     def process_of(self, thread: int) -> int:
         """Return the id of the process to which a calling thread belongs."""
         try:
-            os.close(os.pidfd_open(thread))  # succeeds only for the first thread, and is much faster than /proc
+            os.close(open_process(thread))  # succeeds only for the first thread, and is much faster than /proc
         except OSError:
             pass
         else:
