@@ -25,16 +25,17 @@ MUTANTS: list[Mutant] = [
         also=(
             (
                 REPLICA,
-                "        if not session.closed:\n            session.update(self._now)\n",
-                "        if not session.closed or self._primary.opened:\n            session.update(self._now)\n",
+                "        elif not session.closed:\n            session.update(self._now)\n",
+                "        elif not session.closed or self._primary.opened:\n            session.update(self._now)\n",
             ),
         ),
     ),
     Mutant(
         "learners-count",
         PRIMARY,
-        "        held += data_set.votes.get(node, 0)\n",
-        "        held += data_set.votes.get(node, 1)\n",
+        "    while voters:\n",
+        "    voters = sorted(voters + [(claims[node], 1, node) for node in claims if node not in data_set.votes])\n"
+        "    while voters:\n",
         "S1",
         "A write counts as durable on a node that is not a data node yet.",
         within=60,
@@ -339,8 +340,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "set-of-two-by-one",
         PRIMARY,
-        "        return min(claims.get(node, 0) for node in voters)\n",
-        "        return max(claims.get(node, 0) for node in voters)\n",
+        "        return voters[0][0]\n",
+        "        return voters[1][0]\n",
         "S1",
         "With two data nodes present, one disk is enough.",
         nodes=2,
