@@ -16,6 +16,7 @@ from bench.summary import OURS, FigureKey, Figures, Row, figures, ratio
 ALL, OWN, LAST = "in all daemons", "in the sender", "in the last of three"
 """The places where a delivery is measured."""
 _TOKEN = "bare token round three nodes, 64 B", LAST
+_SELDOM_TOKEN = "bare token round three nodes, one every 20 ms", LAST
 _ROUND_TRIP = "UDP round trip, 64 B, loopback", ""
 SEALED = "only encrypt, send twice, and decrypt twice"
 _SYNC = "append 1 kB and fdatasync", ""
@@ -100,9 +101,9 @@ class Verdict:
         }
 
 
-def _latency(work: str, case: str, limit: float) -> list[Budget]:
+def _latency(work: str, case: str, limit: float, floor: tuple[str, str]) -> list[Budget]:
     return [
-        Budget(f"{work}, {of}", FigureKey("latency", case, LAST, of, "us"), limit, "corosync", _TOKEN)
+        Budget(f"{work}, {of}", FigureKey("latency", case, LAST, of, "us"), limit, "corosync", floor)
         for of in ("p50", "p99")
     ]
 
@@ -154,8 +155,8 @@ def _mounted(work: str, case: str, measure: str, unit: str, limit: float) -> Bud
 
 
 BUDGETS: Sequence[Budget] = (
-    *_latency("delivery of 64 B, one at a time", "64 B, one at a time", 0.5),
-    *_latency("delivery of 64 B, one every 20 ms", "64 B, one every 20 ms", 0.4),
+    *_latency("delivery of 64 B, one at a time", "64 B, one at a time", 0.5, _TOKEN),
+    *_latency("delivery of 64 B, one every 20 ms", "64 B, one every 20 ms", 0.4, _SELDOM_TOKEN),
     *(budget for size in ("64 B", "1 kB", "16 kB", "200 kB") for budget in _libcpg(size)),
     _throughput("64 B", 1.0),
     _throughput("1600 B", 2.0),
@@ -191,6 +192,12 @@ BUDGETS: Sequence[Budget] = (
     _jitter("100,000 entries"),
     _jitter("full state transfer"),
     *_idle("daemon", "3 nodes"),
+    Budget(
+        "idle daemon with corosync's token timeout, processor",
+        FigureKey("idle", "3 nodes, token of 3.65 s", "CPU", "value", "%"),
+        1.0,
+        "corosync",
+    ),
     *_idle("mount", "clusterd-mount"),
     *_idle("web service", "clusterd-web"),
     Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), 0.0),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import time
 from array import array
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -19,6 +20,7 @@ from bench.uninterrupted import uninterrupted
 from clusterd.host.realtime import RR_PRIORITY
 
 _COUNT, _WARM_UP = 10_000, 500
+_SELDOM, _SELDOM_COUNT = 20_000_000, 200  # nanoseconds between packets that find all processors asleep
 
 
 def record_floors(found: Figures, directory: Path) -> None:
@@ -26,6 +28,9 @@ def record_floors(found: Figures, directory: Path) -> None:
     with places.make(3) as place:
         there, *_ = round_trips(place, directory, place.ids[:2]).values()
         back, _, last = round_trips(place, directory, place.ids).values()
+        with paced_token(place, directory, _SELDOM_COUNT, _SELDOM) as seldom:
+            time.sleep(_SELDOM_COUNT * _SELDOM / 1e9)
+    found.times("bare token round three nodes, one every 20 ms", "floor", "in the last of three", 1, seldom)
     found.times("UDP round trip, 64 B, between two nodes", "floor", "", 1, there)
     found.times("bare token round three nodes, 64 B", "floor", "in the last of three", 1, last)
     found.times("bare token round three nodes, 64 B", "floor", "back in the sender", 1, back)

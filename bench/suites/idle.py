@@ -19,6 +19,7 @@ from bench.summary import OURS
 from bench.usage import Usage
 
 CASE, MOUNT, WEB = "3 nodes", "clusterd-mount", "clusterd-web"
+SAME_TOKEN = "3 nodes, token of 3.65 s"
 _SETTLE = 5.0  # seconds before the measurement: path MTU search, checkpoints
 
 
@@ -39,7 +40,12 @@ def run(options: Options, report: Report) -> None:
         rings = stack.enter_context(contest.rings(options, 3, False, contest.participants(options, RINGS)))
         measured = [_Measured(CASE, ring.name, node, ring.processes(node)) for ring in rings for node in ring.ids]
         assert isinstance(rings[0], Clusterd)
-        measured += [*_start_floor(stack), *_start_services(stack, rings[0].cluster, report)]
+        measured += [one._replace(case=SAME_TOKEN) for one in measured if one.subject != OURS]
+        measured += [
+            *_start_with_same_token(stack, options),
+            *_start_floor(stack),
+            *_start_services(stack, rings[0].cluster, report),
+        ]
         with report.doing(f"nothing, for {options.minutes:g} min"):
             time.sleep(_SETTLE)
             began = time.monotonic()
@@ -57,6 +63,13 @@ def run(options: Options, report: Report) -> None:
         "CPU: of one core. Memory: resident. Wake-ups: voluntary context switches of all threads. Written: "
         "/proc/PID/io, to the disk. Floor: a Python process that only sends and receives the same datagrams.",
     )
+
+
+def _start_with_same_token(stack: ExitStack, options: Options) -> list[_Measured]:
+    """Start daemons that wait for a dead node as long as corosync does by default, which is six times as long."""
+    place, settings = stack.enter_context(places.make(3)), (*options.settings, "totem.token=3650")
+    ring = stack.enter_context(Clusterd(place, options.directory, False, settings, contest.code(options)))
+    return [_Measured(SAME_TOKEN, OURS, node, ring.processes(node)) for node in ring.ids]
 
 
 def _start_floor(stack: ExitStack) -> list[_Measured]:
