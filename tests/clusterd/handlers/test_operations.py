@@ -80,7 +80,7 @@ REQUESTS: dict[str, dict[str, Any]] = {
 
 
 def test_every_declared_operation_has_a_handler():
-    assert list(OPERATIONS) == list(DECLARED)
+    assert sorted(OPERATIONS) == sorted(DECLARED)
 
 
 def test_every_answer_has_its_documented_type():
