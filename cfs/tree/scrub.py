@@ -42,7 +42,7 @@ class Scrubber:
                 self._paths = iter(list(entries.bucket(self._bucket)))
                 self._bucket = (self._bucket + 1) % BUCKETS
                 continue
-            entry = entries.find(path)
+            entry = entries.bucket(self._bucket - 1).get(path)  # not `find`: a corrupt path names another bucket
             if entry is None:  # removed since the check of its bucket began
                 continue
             count, size = count + 1, size + _ENTRY_BYTES + len(entry.content_digest or entry.data)
