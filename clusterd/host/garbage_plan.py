@@ -21,6 +21,8 @@ CHECK = 60.0
 """Seconds between two checks for a full collection."""
 REST = 20_000
 """Minimum ratio of the time between two full collections to the duration of the first one."""
+LONGEST_REST = 1800.0
+"""Seconds. Without a limit, more garbage would cause a longer rest, and that would cause even more garbage."""
 BUSY = 0.1
 """Share of a processor above which a full collection is postponed."""
 POSTPONED = 10
@@ -62,4 +64,4 @@ class GarbagePlan:
             return
         gc.collect()
         self._postponed = 0
-        self._full_at = self._loop.time() + REST * (self._cpu_time() - self._used)
+        self._full_at = self._loop.time() + min(REST * (self._cpu_time() - self._used), LONGEST_REST)

@@ -88,3 +88,10 @@ def test_a_long_full_collection_delays_the_next_one(process: Process) -> None:
     """The share of time in full collections does not depend on the size of the heap."""
     process.full_takes = 19.5 * CHECK / REST
     assert [process.checks_until_full(0.0) for _ in range(2)] == [1, 20]
+
+
+def test_the_time_between_full_collections_is_limited(process: Process) -> None:
+    """Otherwise, garbage and collections could grow without bound."""
+    process.full_takes = 1.0
+    process.checks_until_full(0.0)
+    assert process.checks_until_full(0.0) * CHECK <= garbage_plan.LONGEST_REST + CHECK
