@@ -70,6 +70,7 @@ class Transmit:
     urgent:  True for a ping, pong, probe or key message, which is sent before any waiting data.
     single:  True if each datagram must be sent in a call of its own (see transport/link/trains.py).
     segment: 0, or the size of all datagrams but the last.
+    last:    True if this and all earlier ones should leave before the next poll, which may first do other work.
     """
 
     link: LinkId
@@ -78,6 +79,7 @@ class Transmit:
     urgent: bool = False
     single: bool = False
     segment: int = 0
+    last: bool = False
 
     @property
     def datagrams(self) -> list[bytes]:

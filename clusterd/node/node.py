@@ -50,6 +50,8 @@ class Node(Router):
             self.endpoint.order_waiting(now)
         else:
             self.endpoint.receive(datagrams, now)
+            if self.endpoint.out and self.endpoint.events:
+                return  # the token must not wait for the services: `poll_transmit` continues when it has left
         self._continue(now)
 
     def on_refused(self, link: LinkId, address: Address, reason: str, sure: bool, now: float) -> None:
@@ -258,6 +260,8 @@ class Node(Router):
             # packet. Repeat this for messages sent in response, because a node alone in its ring sends no packets.
             self._continue(now)
             out = endpoint.poll_transmit(now)
+        if out is not None and endpoint.events and not endpoint.out:
+            out.last = True
         return out
 
     def next_event(self) -> NodeEvent | None:

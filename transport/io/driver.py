@@ -192,6 +192,8 @@ class Driver(Generic[_Event]):
                 sender.send_train(out.link, out.address, out.parts[0], out.segment)
             else:
                 runs.setdefault((out.link, out.address, out.single), []).extend(out.parts)
+            if out.last:
+                _send_runs(sender, runs)
         if sender is not None:
             _send_runs(sender, runs)
 

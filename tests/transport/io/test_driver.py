@@ -81,6 +81,16 @@ async def test_single_datagrams_are_not_sent_in_trains() -> None:
     assert runs == [[b"a", b"b", b"a", b"b"], [b"c"], [b"d"]]
 
 
+async def test_the_last_datagram_before_other_work_leaves_at_once() -> None:
+    """It is not kept for a common call with later ones."""
+    world, runs = World(), []
+    world.send = lambda _link, _address, run: runs.append(run)  # type: ignore[method-assign]
+    world.core.out = [Transmit(0, TO, [b"a"]), Transmit(0, TO, [b"b"], last=True), Transmit(0, TO, [b"c"])]
+    world.driver.pump()
+    world.driver.close()
+    assert runs == [[b"a", b"b"], [b"c"]]
+
+
 async def test_a_train_keeps_its_place() -> None:
     """A token must neither overtake the train before it, nor wait for the one after it."""
     world = World()
