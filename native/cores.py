@@ -27,6 +27,8 @@ LEFT_OUT = (
     "transport/io/sockopts.py",
     "quorum/options.py",  # the simulator needs its annotations, and a compiled `Mapping[int, int]` is only Mapping
 )
+STORE_WORKER = ("cfs/io/logfile.py", "cfs/io/store.py")
+"""Shells that the product compiles too, because each write waits for them on two nodes."""
 
 
 def select_sources(names: Iterable[str], wanted: Iterable[str], but: Iterable[str]) -> list[str]:

@@ -71,7 +71,7 @@ class Store:
         self.frames_written = 0  # by appends; several append requests can share one frame
         self._queue: queue.SimpleQueue[DiskRequest | _CheckpointDone | _Stop] = queue.SimpleQueue()
         self._backlog: deque[DiskRequest | _CheckpointDone | _Stop] = deque()
-        self._thread: threading.Thread | None = None
+        self._worker: threading.Thread | None = None
         self._callback: AnswerCallback = lambda answers: None
         self._answers: list[tuple[int, str | None]] = []
         self._lock = -1
@@ -147,8 +147,8 @@ class Store:
     def start_with_callback(self, deliver: AnswerCallback) -> None:
         """Start the worker. `deliver` is called with the answers on the worker thread itself."""
         self._callback = deliver
-        self._thread = threading.Thread(target=self._run_worker, name="store", daemon=True)
-        self._thread.start()
+        self._worker = threading.Thread(target=self._run_worker, name="store", daemon=True)
+        self._worker.start()
 
     def submit(self, request: DiskRequest) -> None:
         """Queue a request. Never blocks.
@@ -170,11 +170,11 @@ class Store:
 
     def close(self) -> None:
         """Complete the queued requests, write the marker and the commit mark, and release the directory. Blocks."""
-        if self._thread is not None:
+        if self._worker is not None:
             self._release_mark()
             self._queue.put(_Stop())
-            self._thread.join()
-            self._thread = None
+            self._worker.join()
+            self._worker = None
             self._on_closed()
         if self._generation is not None:
             self._generation.close()
