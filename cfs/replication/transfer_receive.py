@@ -129,7 +129,7 @@ class TransferReceiver:
         buckets = frozenset(self.start.differing or ())
         rest = EntryTable()
         rest_bytes = 0
-        for count, entry in enumerate(self._entries.values(), 1):
+        for count, entry in enumerate(self._entries.each_entry(), 1):
             if bucket_of(entry.path) in buckets:
                 self._by_digest[short_digest(entry)] = entry.path
             else:

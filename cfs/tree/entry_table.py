@@ -36,6 +36,10 @@ class EntryTable(MutableMapping[str, Entry]):
         """Return the entry at `path`, or None. This is faster than `get`."""
         return self._buckets[bucket_of(path)].get(path)
 
+    def each_entry(self) -> Iterator[Entry]:
+        """Return the same entries as `values`, but without looking up their paths, which may be corrupt in memory."""
+        return chain.from_iterable([bucket.values() for bucket in self._buckets])
+
     def __setitem__(self, path: str, entry: Entry) -> None:
         bucket = self._own_bucket(path)
         if path not in bucket:

@@ -16,3 +16,4 @@ def test_a_flipped_bit_in_a_path_is_found() -> None:
     entry.path = "gile"
     bucket["gile"] = bucket.pop("file")
     assert Scrubber().check_next_part(table) == "gile"
+    assert list(table.each_entry()) == [entry]  # the resync reads them all
