@@ -15,18 +15,12 @@ derived from this value."""
 LONGEST_REST = 1 / 8
 """The longest time that an idle token may rest before it circulates again, as a fraction of the token timeout. A quorum
 verdict is valid for only 0.8 of that timeout, so the token must circulate in time to renew it."""
+LONGEST_PING_INTERVAL = 1 / 5
+"""The longest interval between two pings, as a fraction of the token timeout. While the members wait for a lost token,
+only pongs renew their verdicts. One ping may be skipped and the next one lost."""
 MANY_NODES = 20
-"""A cluster with more nodes pings less often by default, and at a constant rate. Every node pings every other one, so
-late answers are usually caused by load, and additional pings would delay them further."""
-
-
-def longest_ping_interval(token: float, nodes: int) -> float:
-    """Return the longest interval between two pings, in seconds.
-
-    While the members wait for a lost token, only pongs renew their verdicts. In a small cluster, one ping may be
-    skipped and the next one lost. In a large one, the answers of other members make up for a lost ping.
-    """
-    return token * (2 / 5 if nodes > MANY_NODES else 1 / 5)
+"""A cluster with more nodes pings at the longest interval by default, and at a constant rate. Every node pings every
+other one, so late answers are usually caused by load, and additional pings would delay them further."""
 
 
 @dataclass(frozen=True, slots=True)

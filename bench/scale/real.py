@@ -26,6 +26,7 @@ from bench.stats import median
 from bench.usage import Usage as Used
 
 CROWDED = 8  # daemons per core
+CROWDED_TOKEN = 1.2  # seconds; with the default, the pings of so many daemons would need more than these cores
 SETTLE = 3.0  # seconds before the first measurement: path MTU search, first checkpoints
 
 
@@ -62,7 +63,11 @@ def run(nodes: int, options: Options, seconds: float, code: Path | None) -> tupl
     Raises Trouble.
     """
     found = TrialResult(nodes)
-    with places.make(nodes) as place, Clusterd(place, options.directory, True, options.settings, code) as ring:
+    settings = [f"totem.token={CROWDED_TOKEN * 1000:.0f}"] if is_crowded(nodes) else []
+    with (
+        places.make(nodes) as place,
+        Clusterd(place, options.directory, True, [*settings, *options.settings], code) as ring,
+    ):
         found.formed = time.time() - max(Path(ring.cluster.lab.socket(node)).stat().st_mtime for node in ring.ids)
         time.sleep(SETTLE)
         found.idle = _usage(ring, lambda: time.sleep(seconds))

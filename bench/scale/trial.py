@@ -25,6 +25,7 @@ from tests.sim.clock import Clock
 from tests.sim.network import Address, Conditions
 from tests.sim.plan import Plan
 from tests.sim.settings import Settings
+from transport.config import DEFAULT_TOKEN
 from transport.groups import GroupChange, GroupMessage
 from transport.ids import LinkId, NodeId
 
@@ -50,6 +51,7 @@ class Setup:
     idle, load, flood: seconds of each part; 0 skips it.
     changes:           include the failures at the end.
     returns:           let the killed node return and leave again. Real daemons are only killed.
+    token:             the token timeout in seconds.
     """
 
     nodes: int
@@ -63,6 +65,7 @@ class Setup:
     flood: float = 0.3
     changes: bool = True
     returns: bool = True
+    token: float = DEFAULT_TOKEN
 
 
 @dataclass(slots=True)
@@ -318,7 +321,7 @@ def _plan(setup: Setup, ids: tuple[NodeId, ...]) -> Plan:
         votes=votes,
         links=tuple(range(setup.links)),
         lengths=(1.0,) * setup.links,
-        settings=Settings(QuorumOptions(votes=votes), 0.6, "passive", "disk", {}, {}, {}),
+        settings=Settings(QuorumOptions(votes=votes), setup.token, "passive", "disk", {}, {}, {}),
         rate=0.0,
         keys=0,
         value_bytes=0,

@@ -101,7 +101,7 @@ def _setup_here(nodes: int, costs: Costs) -> Setup:
     """Return the parameters of a simulation under the conditions of the real daemons."""
     loopback = median(floors.udp_round_trip()) / 2e9
     setup = Setup(nodes, costs, Cable(loopback, loopback, float("inf")), len(os.sched_getaffinity(0)), returns=False)
-    return replace(setup, flood=0.0) if real.is_crowded(nodes) else setup
+    return replace(setup, flood=0.0, token=real.CROWDED_TOKEN) if real.is_crowded(nodes) else setup
 
 
 def _form_slowly(found: Figures, report: Report) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from clusterd.config.parser import Problem, Section
 from clusterd.config.sections import Interface, Totem
-from transport.config import DEFAULT_TOKEN, MANY_NODES, LinkConfig, TotemConfig, longest_ping_interval
+from transport.config import DEFAULT_TOKEN, LONGEST_PING_INTERVAL, MANY_NODES, LinkConfig, TotemConfig
 from transport.ids import FIRST_PORT
 
 TOKEN_MS = round(DEFAULT_TOKEN * 1000)
@@ -114,11 +114,11 @@ def link_config(
 
     By default, pings are sent at intervals of 0.12 * token, and a path is down after token / 2 without a pong. An idle
     token is held for at most token / 8. If pings are due earlier, the token is passed on together with them, so that
-    the node wakes up only once. A large cluster pings less often (see MANY_NODES).
+    the node wakes up only once. A large cluster pings at a constant rate (see MANY_NODES).
     """
     timeout = given.knet_ping_timeout / 1000 if given.knet_ping_timeout else totem.token / 2
     if nodes > MANY_NODES:
-        default = min(longest_ping_interval(totem.token, nodes), 0.8 * timeout)
+        default = min(LONGEST_PING_INTERVAL * totem.token, 0.8 * timeout)
     else:
         default = min(0.12 * totem.token, timeout / 3)
     interval = given.knet_ping_interval / 1000 if given.knet_ping_interval else round(default, 6)

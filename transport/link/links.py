@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from transport.bursts import Bursts
-from transport.config import TransportConfig, longest_ping_interval
+from transport.config import LONGEST_PING_INTERVAL, TransportConfig
 from transport.core import Entropy, Log
 from transport.errors import WireError
 from transport.events import Beat, MergingChange, PathChange, RestoreSuspected
@@ -512,7 +512,7 @@ class Links:
 
     def limit_ping_intervals(self, exclusion: float, now: float) -> None:
         """Ping often enough to renew quorum verdicts, because a member excludes nodes after `exclusion` seconds."""
-        longest = longest_ping_interval(exclusion, len(self._config.nodes))
+        longest = exclusion * LONGEST_PING_INTERVAL
         if longest == self._longest_interval:
             return
         self._longest_interval = longest

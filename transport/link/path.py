@@ -27,6 +27,7 @@ from transport.link.restore_detector import RestoreDetector
 from transport.link.trains import TrainCheck
 
 NEVER = math.inf
+_STEADY_GAP = 0.24  # seconds between the additional pings of a large cluster, which needs them with a long `token`
 _PROBE_INTERVAL = 0.1  # longest ping interval while the path MTU is being probed
 _SLOW_AFTER, _SLOW_EVERY = 10.0, 0.25  # a path that has been down and silent for 10 s is pinged every 0.25 s
 _HOLD_FIRST, _HOLD_MAX, _HOLD_FORGET = 0.5, 5.0, 30.0  # hold-down before traffic returns; reset after 30 s of uptime
@@ -194,14 +195,19 @@ class Path:
         """
         interval, since = self.timing.ping_interval, self._ping_sent_at
         spare = self.up and self._silent_since is None and 2 * interval <= self.timing.ping_timeout
-        if spare and since < self._next_ping < since + 1.5 * interval and not self._is_probing(now):
+        if (
+            spare
+            and not self.timing.steady
+            and since < self._next_ping < since + 1.5 * interval
+            and not self._is_probing(now)
+        ):
             self._next_ping += interval
 
     def _is_probing(self, now: float) -> bool:
         return self.mtu.is_probing(now) or (self.up and self.trains.in_progress)
 
     def _probe_interval(self) -> float:
-        return self.timing.ping_interval if self.timing.steady else _PROBE_INTERVAL
+        return min(self.timing.ping_interval, _STEADY_GAP) if self.timing.steady else _PROBE_INTERVAL
 
     def _next_tick(self, now: float, busy: bool = False) -> float:
         """Return the time of the next tick.
@@ -211,6 +217,8 @@ class Path:
         interval = self.timing.ping_interval
         if busy:
             interval = min(interval, self._probe_interval())
+        elif not self.up and self.timing.steady and self.is_receiving(now):
+            interval = min(interval, _STEADY_GAP)
         elif not self.up and now - self.since > _SLOW_AFTER and not self.is_receiving(now):
             interval = max(interval, _SLOW_EVERY)
         offset = self._phase * interval
@@ -326,7 +334,7 @@ class Path:
         self.down_by_refusal = False
         if not ping.receiving and self._pongs_in_row == 0:
             self.reason, self.reason_until = self._one_way_reason(), now + _REASON_LIFE
-        if now - self._ping_sent_at > self.timing.ping_interval / 2 and not self.timing.steady:
+        if now - self._ping_sent_at > (_STEADY_GAP if self.timing.steady else self.timing.ping_interval / 2):
             self.ping_now(now)
         self._try_up(now)
 

@@ -440,8 +440,8 @@ def test_only_the_first_hundred_warnings_are_reported():
     assert len(found.warnings) == MAX_PROBLEMS + 1 and found.warnings[-1].endswith(" more")
 
 
-@pytest.mark.parametrize(("count", "interval", "steady"), [(20, 0.072, False), (21, 0.24, True)])
-def test_a_large_cluster_pings_less_often(count: int, interval: float, steady: bool):
+@pytest.mark.parametrize(("count", "interval", "steady"), [(20, 0.072, False), (21, 0.12, True)])
+def test_a_large_cluster_pings_at_a_constant_rate(count: int, interval: float, steady: bool):
     """A dead node's paths still go down before its token counts as lost (docs/timing.md)."""
     transport = config_of(BASE + nodelist(*map(node, range(1, count + 1)))).transport
     link = transport.links[0]

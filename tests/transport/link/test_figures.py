@@ -104,10 +104,12 @@ def test_rows_show_addresses_and_counters() -> None:
 
 @pytest.mark.parametrize("trouble", ["none", "one way", "small MTU"])
 def test_steady_pings_keep_their_interval(trouble: str) -> None:
-    """Trouble causes no additional pings in a large cluster, where they would add to an overload."""
-    net = Net(3, timing={"ping_interval": 0.24, "steady": True})
+    """Trouble causes no additional pings in a large cluster, where they would add to an overload.
+
+    No ping is skipped either, because the quorum lease needs each one."""
+    net = Net(3, timing={"ping_interval": 0.12, "steady": True})
     net.lost = lambda sender, receiver, link: trouble == "one way" and (sender, receiver) == (1, 2)
     net.mtu = lambda sender, receiver, link: 1300 if trouble == "small MTU" else 65535
-    net.run(4.8)
+    net.run(2.4)
     pings = [send for _, node, send in net.log if (node, send.peer, send.payload[0]) == (1, 2, PING)]
     assert 19 <= len(pings) <= 22
