@@ -2,7 +2,8 @@
 
 While one batch is on its way, further small writes wait for its answer and then form the next one. A single program
 never waits. Changes leave in the order of their arrival. If the store refuses a batch, nothing has been changed, and
-its writes are sent again one by one, so that each gets its own answer.
+its writes are sent again one by one, so that each gets its own answer. A later change of one of its files waits
+for the batch, because it would overtake such a write.
 """
 
 from __future__ import annotations
@@ -36,21 +37,24 @@ class Batches:
         self._new_token = new_token
         self._held: list[KernelChange] = []
         self._sent: dict[int, list[KernelChange]] = {}  # token of a batch -> its writes
+        self._blocked: list[tuple[KernelChange, bool]] = []  # a change that waits for a batch, and all after it
 
     def add(self, change: KernelChange, combining: bool) -> None:
         """Send a change now or with the next batch.
 
         combining: False if the store does not support transactions.
         """
-        if not combining or not _is_small_write(change):
-            self._send_held()
+        small = combining and _is_small_write(change)
+        if not self._blocked and (not small or _touches(change, self._held)):
+            self._send_held()  # a second write of a file would fail its condition, and the batch with it
+        if self._blocked or any(len(writes) > 1 and _touches(change, writes) for writes in self._sent.values()):
+            self._blocked.append((change, combining))
+        elif not small:
             self._send(change)
-            return
-        if any(held.parts[0]["path"] == change.parts[0]["path"] for held in self._held):
-            self._send_held()  # the second write would fail its condition, and the batch with it
-        self._held.append(change)
-        if not self._sent or len(self._held) == MAX_WRITES:
-            self._send_held()
+        else:
+            self._held.append(change)
+            if not self._sent or len(self._held) == MAX_WRITES:
+                self._send_held()
 
     def on_result(self, token: int, result: Result) -> list[tuple[int, Result]]:
         """Send the next batch. Return the tokens and results of the changes that have ended."""
@@ -61,13 +65,17 @@ class Batches:
             result = Failure(errno.ETIMEDOUT)
         ended: list[tuple[int, Result]] = [(write.token, result) for write in writes]
         if isinstance(result, Failure) and result.errno in _NO_CLUSTER:  # the others would wait as long again
-            ended += [(held.token, Failure(errno.EROFS)) for held in self._held]
-            self._held = []
+            unsent = self._held + [change for change, _ in self._blocked]
+            ended += [(change.token, Failure(errno.EROFS)) for change in unsent]
+            self._held, self._blocked = [], []
         elif isinstance(result, Failure) and len(writes) > 1:
             ended = []
             for write in writes:
                 self._send(write)
         self._send_held()
+        blocked, self._blocked = self._blocked, []
+        for change, combining in blocked:
+            self.add(change, combining)
         return ended
 
     def _send_held(self) -> None:
@@ -75,6 +83,12 @@ class Batches:
             token = self._new_token()
             self._sent[token], self._held = self._held, []
             self._send(KernelChange(token, [write.parts[0] for write in self._sent[token]]))
+
+
+def _touches(change: KernelChange, writes: list[KernelChange]) -> bool:
+    """Return True if a change concerns the file of one of these writes, or a directory above it."""
+    paths = tuple(f"{part[key]}/" for part in change.parts for key in ("path", "to") if key in part)
+    return any(f"{write.parts[0]['path']}/".startswith(paths) for write in writes)
 
 
 def _is_small_write(change: KernelChange) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from typing import Any
 
 import pytest
@@ -79,6 +80,41 @@ def test_an_unknown_outcome_concerns_only_what_was_sent(store: Store, failure: F
     mount.pump()
     assert [end and end.errno for (end,) in ends] == [None, errno.ETIMEDOUT, errno.ETIMEDOUT, errno.EROFS]
     assert mount.held == []
+
+
+def overlapping(store: Store, size: int) -> tuple[Mount, list[Any]]:
+    """Append to a file while an earlier append to it is part of a batch that the store will refuse."""
+    store.done(mkdir("gone"))
+    mount, _ = writing(store, "a")
+    begun(mount, mount.save(7, "file", b"1", os.O_APPEND), 7)
+    begun(mount, mount.save(8, "gone/c", b"c"), 8)
+    store.done(rm("gone"))
+    return mount, begun(mount, mount.save(9, "file", b"2" * size, os.O_APPEND), 9)
+
+
+@pytest.mark.parametrize("size", [1, SMALL_BYTES + 1])
+def test_a_refused_batch_keeps_the_order_of_a_file(store: Store, size: int) -> None:
+    mount, ends = overlapping(store, size)
+    answer_all(mount)
+    assert (ends, store.files()["file"]) == ([None], b"old1" + b"2" * size)
+
+
+def test_a_change_behind_a_batch_fails_without_a_cluster(store: Store) -> None:
+    mount, ends = overlapping(store, SMALL_BYTES + 1)
+    assert mount.held is not None
+    mount.system.on_changed(mount.held.pop().token, Failure(errno.ETIMEDOUT))
+    mount.pump()
+    assert ([end.errno for end in ends], sent(mount)) == ([errno.EROFS], [["a"]])
+
+
+def test_a_directory_is_renamed_after_the_batch_that_writes_to_it(store: Store) -> None:
+    mount, _ = writing(store, "a", "b", "dir/inside")
+    assert mount.held is not None
+    begun(mount, mount.rename("dir", "moved"), 9)
+    mount.answer(mount.held.pop(0))
+    assert sent(mount) == [["b", "dir/inside"]]
+    mount.answer(mount.held.pop())
+    assert sent(mount) == [["dir"]]
 
 
 def test_a_batch_fits_into_a_transaction(store: Store) -> None:
