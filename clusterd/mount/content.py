@@ -12,7 +12,7 @@ from clusterd.mount.events import Failure
 from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import Opened
 from clusterd.mount.fuse.requests import Request
-from clusterd.mount.handles import Result
+from clusterd.mount.handles import Handle, Result, Then
 from clusterd.mount.mirror import File
 from clusterd.mount.nodes import Inode
 from clusterd.mount.temporary_names import is_temporary
@@ -179,16 +179,29 @@ def _fsync(core: Core, request: Request, body: requests.Fsync) -> None:
     """Make a file durable, or the drafts in a directory. Other changes of a directory are durable already."""
     done = partial(core.reply_done, request)
     if body.directory and (node := core.nodes.get(request.node)) is not None:
-        core.drafts.save(lambda file: file.path.rpartition("/")[0] == node.path, done)
+        _sync_directory(core, node.path, done)
     elif body.directory or (handle := core.handles.get(body.handle)) is None:
         done(0)
     else:
-        core.handles.sync(
-            handle,
-            lambda problem: (
-                done(problem) if problem else core.drafts.save(lambda file: file.inode == handle.inode, done)
-            ),
-        )
+        _sync_file(core, handle, done)
+
+
+def _sync_directory(core: Core, path: str, done: Then) -> None:
+    def saved(problem: int) -> None:
+        lost = core.drafts.lost.report(path)
+        done(problem or (errno.EIO if lost else 0))
+
+    core.drafts.save(lambda file: file.path.rpartition("/")[0] == path, saved)
+
+
+def _sync_file(core: Core, handle: Handle, done: Then) -> None:
+    def committed(problem: int) -> None:
+        if problem or handle.failed:  # its draft may have been lost since the commit
+            done(problem or handle.failed)
+        else:
+            core.drafts.save(lambda file: file.inode == handle.inode, done)
+
+    core.handles.sync(handle, committed)
 
 
 def _release(core: Core, request: Request, body: requests.Release) -> None:

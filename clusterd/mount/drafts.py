@@ -6,6 +6,7 @@ synced, grows large or is not renamed soon is *saved*: it becomes an ordinary fi
 "Temporary files", has the guarantees. Invariants between calls:
     a draft never replaces an entry of the store that has its name; it hides that entry on this node
     a draft does not change while the store is working on it
+    a call that has waited for a draft never reaches another file with its name
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from cfs.tree.locks import LOCK_DIRECTORY
 from clusterd.mount.batches import CONFIGURATION
 from clusterd.mount.events import Failure, LogLine, Output, Timer
 from clusterd.mount.handles import Handles, Result, Then
+from clusterd.mount.lost_drafts import LostDrafts
 from clusterd.mount.mirror import File, Mirror
 from clusterd.mount.nodes import Nodes
 from clusterd.mount.write_buffers import Part
@@ -61,6 +63,7 @@ class _Draft:
     reported: True if the log says that it could not be saved.
     waiting:  calls to continue once the store has answered, or None if the store is not working on it.
     end:      None while it is a draft. Then 0, or the error number if it was lost.
+    gone:     True once it has been renamed or removed.
     """
 
     path: str
@@ -68,15 +71,20 @@ class _Draft:
     reported: bool = False
     waiting: list[Callable[[], None]] | None = None
     end: int | None = None
+    gone: bool = False
 
 
 class Drafts:
-    """Tracks the drafts of a mount. Every change passes through `change`."""
+    """Tracks the drafts of a mount. Every change passes through `change`.
+
+    lost: the names of the drafts that were lost.
+    """
 
     def __init__(self, host: Host) -> None:
         self._host = host
         self._mirror = host.mirror
         self._drafts: dict[str, _Draft] = {}
+        self.lost = LostDrafts()
         self._last = _FIRST_NUMBER
         self._timer_running = False
 
@@ -91,6 +99,7 @@ class Drafts:
         if path.startswith(f"{LOCK_DIRECTORY}/") or is_lease_path(path):
             return False
         self._last += 1
+        self.lost.discard(path)
         self._drafts[path] = _Draft(path)
         self._mirror.put_draft(File(path, False, self._last, self._last, self._host.clock(), mark["node_id"], b""))
         self._start_timer()
@@ -113,8 +122,10 @@ class Drafts:
         """Apply a change to a draft, or request it from the store after saving the drafts that it depends on."""
         path, to = part["path"], part.get("to")
         draft = self._drafts.get(path)
-        again = partial(self.change, part, then)
-        if draft is not None and draft.waiting is not None:
+        again = partial(self._resume, draft, part, then)
+        if to is not None and path in self.lost:
+            then(Failure(errno.EIO))
+        elif draft is not None and draft.waiting is not None:
             draft.waiting.append(again)
         elif not self._is_current(part, draft):
             file = self._mirror.find(path)
@@ -122,11 +133,26 @@ class Drafts:
         elif (first := self._find_obstacle(path, to)) is not None:
             self._save(first, lambda problem: then(Failure(problem)) if problem else again())
         elif draft is None:
-            self._host.request([part], then)
+            self._host.request([part], partial(self._on_changed, part, then))
         elif to is not None and to != CONFIGURATION:
             self._rename(draft, part, then, path in self._mirror.files)
         elif not self._apply(draft, part, then):
             self._save(draft, lambda problem: then(Failure(problem)) if problem else again())
+
+    def _resume(self, draft: _Draft | None, part: Part, then: Changed) -> None:
+        """Continue a change that has waited, unless its path no longer leads to its draft.
+
+        After ENOENT, an open file determines its path again (handles.py).
+        """
+        if draft is not None and (draft.end or draft.gone):
+            then(Failure(errno.EIO if draft.end else errno.ENOENT))
+        else:
+            self.change(part, then)
+
+    def _on_changed(self, part: Part, then: Changed, result: Result) -> None:
+        if not isinstance(result, Failure):
+            self.lost.on_changed(part)
+        then(result)
 
     def _is_current(self, part: Part, draft: _Draft | None) -> bool:
         """Return False if the change requires another revision of a draft, or a draft that has ended."""
@@ -154,6 +180,7 @@ class Drafts:
             rest = b"" if part.get("truncate") else file.data[start + len(data) :]
             data = b"".join((file.data[:start].ljust(start, b"\0"), data, rest))
         if op == "rm":
+            draft.gone = True
             self._end(draft, 0)
         elif op in ("put", "write", "touch") and self._has_room(len(data)):
             self._last += 1
@@ -175,6 +202,8 @@ class Drafts:
 
         def answered(result: Result) -> None:
             if not isinstance(result, Failure):
+                draft.gone = True
+                self.lost.discard(part["to"])
                 self._host.nodes.move_file(file.path, part["to"])
                 self._on_stored(draft, part["to"], result - 1, partial(then, result))  # the rename has its own revision
             elif result.current is not None and not taken:
@@ -185,7 +214,23 @@ class Drafts:
                 self._continue(draft, partial(then, result if result.current is None else Failure(errno.EEXIST)))
 
         draft.waiting = draft.waiting or []
-        self._host.request([_creation(file, path), {**part, "path": path, "mtime": file.mtime}], answered)
+        self._store([_creation(file, path), {**part, "path": path, "mtime": file.mtime}], answered)
+
+    def _store(self, parts: list[Part], then: Changed) -> None:
+        """Request the changes that store a draft. Their outcome is unknown if the tree is replaced in the meantime.
+
+        The revision in the answer may then be the inode number of any other file.
+        """
+        before = self._mirror.mark
+        assert before is not None
+
+        def answered(result: Result) -> None:
+            assert self._mirror.mark is not None
+            same = self._mirror.mark["history"] == before["history"]
+            known = isinstance(result, Failure) or (same and result > before["revision"])
+            then(result if known else Failure(errno.ETIMEDOUT))
+
+        self._host.request(parts, answered)
 
     # --- saving --------------------------------------------------------------------------------------------------
 
@@ -212,7 +257,7 @@ class Drafts:
             then(errno.EEXIST)
         else:
             draft.waiting = []
-            self._host.request([_creation(self._file(draft), draft.path)], partial(self._on_saved, draft, then))
+            self._store([_creation(self._file(draft), draft.path)], partial(self._on_saved, draft, then))
 
     def _on_saved(self, draft: _Draft, then: Then, result: Result) -> None:
         if not isinstance(result, Failure):
@@ -233,12 +278,13 @@ class Drafts:
             self._host.handles.renumber(before, inode)
             self._host.show(path, partial(self._continue, draft, then))
         else:  # the daemon is away: the node keeps the content, but further writes could not find the file
-            self._host.handles.fail_writers(before)
+            self._host.handles.fail(before, readers=False)
             self._continue(draft, then)
 
     def _lose(self, draft: _Draft, problem: int, then: Callable[[], None]) -> None:
         """Drop a draft that the store will never accept, because its directory is gone, or that it may already have."""
-        self._host.handles.fail_writers(self._file(draft).inode)
+        self._host.handles.fail(self._file(draft).inode, readers=True)
+        self.lost.add(draft.path)
         self._end(draft, problem)
         why = "may be lost: the cluster did not answer" if problem == errno.ETIMEDOUT else f"lost: {strerror(problem)}"
         self._host.out.append(LogLine(f"{draft.path}: temporary file {why}"))

@@ -403,10 +403,13 @@ class Handles:
             if handle.inode == before:
                 handle.inode = inode
 
-    def fail_writers(self, inode: int) -> None:
-        """Fail further writes to a draft that has ended without a successor in the mirror."""
+    def fail(self, inode: int, readers: bool) -> None:
+        """Fail further writes to a draft that has ended without a successor in the mirror.
+
+        readers: True if its content may not be durable, so that fsync must also fail for programs that only read it.
+        """
         for handle in self._open.values():
-            if handle.buffer is not None and handle.inode == inode:
+            if (readers or handle.buffer is not None) and handle.inode == inode:
                 handle.failed = errno.EIO
 
     def _target_path(self, handle: Handle) -> str | None:

@@ -1,8 +1,9 @@
 """Recognizes the files that programs create only to rename them over another file.
 
 Such a file may stay on this node for a moment (drafts.py), so the cluster does not decide its O_EXCL. That is harmless
-only if the program has chosen the name to be unique. Names on which programs could agree, such as `NAME.lock`,
-`NAME.new` or `NAME.tmp`, are never temporary. A temporary file that is not recognized is only slower.
+only if the program has chosen the name to be unique. The usual names of locks, such as `NAME.lock`, `NAME.new` or
+`NAME.tmp`, are never temporary, but a fixed name such as `.job.onHold` can look random (docs/mount.md, "Temporary
+files"). A temporary file that is not recognized is only slower.
 """
 
 from __future__ import annotations

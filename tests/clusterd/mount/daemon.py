@@ -39,6 +39,7 @@ class Store:
 
     def __init__(self) -> None:
         self.state = TreeState()
+        self.history = "h"
         self.writable = True
         self.mounts: list[Mount] = []
         run(self.state, op(Kind.RAISE, data=b"\2"))
@@ -145,7 +146,7 @@ class Mount(Vfs):
             return
         state = self.store.state
         refused = None if self.store.writable else NoQuorum("no quorum")
-        mark = mark_of(state, self.name, self.node, "h", refused, self.group)
+        mark = mark_of(state, self.name, self.node, self.store.history, refused, self.group)
         if mark != self.system.mark or not self.system.connected:
             for event in events(step(state, self.system.mark, mark), mark):
                 self.system.on_tree_event(event)

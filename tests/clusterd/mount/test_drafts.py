@@ -270,6 +270,18 @@ def test_two_nodes_with_the_same_name_each_rename_their_own(store: Store, known:
     assert mount.run(ME, mount.content(ME, DRAFT)) == b"theirs"
 
 
+def test_calls_that_must_save_a_draft_fail_while_its_name_is_taken(store: Store) -> None:
+    store.done(mkdir("empty"))
+    mount, path = store.mount(), f"empty/{DRAFT}"
+    file = mount.run(ME, mount.open(ME, path, NEW))
+    store.done(put(path, b"theirs"))
+    assert refused(lambda: mount.run(ME, mount.rename(path, "corosync.conf"))) == "EEXIST"
+    assert refused(lambda: mount.run(ME, mount.rename("empty", "moved"))) == "EEXIST"
+    mount.run(ME, mount.write(file, bytes(MAX_BYTES + 1)))
+    assert refused(lambda: mount.run(ME, mount.close(ME, file))) == "EEXIST"
+    assert store.files()[path] == b"theirs"
+
+
 @pytest.mark.parametrize("known", [False, True])
 def test_a_draft_whose_name_is_taken_waits_for_it(store: Store, known: bool) -> None:
     """Neither file replaces the other, and fsync reports that the draft is not durable."""

@@ -1,0 +1,46 @@
+"""Tracks the names of lost drafts (drafts.py), so that no later call reports success for one.
+
+The store may have a file with such a name: an incomplete version of the draft, or the file of another node. A rename
+must not put it in the place of a good file.
+"""
+
+from __future__ import annotations
+
+from clusterd.mount.write_buffers import Part
+
+MAX_LOST = 4096
+"""The maximum number of names. The oldest is dropped first."""
+
+
+class LostDrafts:
+    """A set of paths. A path stays until a program on this node removes its file or creates another."""
+
+    def __init__(self) -> None:
+        self._paths: dict[str, bool] = {}  # path -> True if fsync of its directory has reported the loss
+
+    def __contains__(self, path: str) -> bool:
+        return path in self._paths
+
+    def add(self, path: str) -> None:
+        self._paths[path] = False
+        if len(self._paths) > MAX_LOST:
+            del self._paths[next(iter(self._paths))]
+
+    def discard(self, path: str) -> None:
+        self._paths.pop(path, None)
+
+    def on_changed(self, part: Part) -> None:
+        """Follow a change that the store has made for this node."""
+        path, op = part["path"], part["op"]
+        if op == "mv":
+            self.discard(part["to"])
+            for at in [at for at in self._paths if at.startswith(f"{path}/")]:
+                self._paths[part["to"] + at[len(path) :]] = self._paths.pop(at)
+        elif op in ("rm", "mkdir") or (op == "put" and not part.get("revision")):
+            self.discard(path)
+
+    def report(self, directory: str) -> bool:
+        """Return True if a draft in this directory was lost since the last call for it."""
+        new = [at for at, reported in self._paths.items() if not reported and at.rpartition("/")[0] == directory]
+        self._paths.update(dict.fromkeys(new, True))
+        return bool(new)
