@@ -225,8 +225,9 @@ class Program:
             done = yield lambda vfs: vfs.save(self.number, path, data)
         else:
             done = yield lambda vfs: vfs.rename(new, path)
-        answer = self._classify("save" if over else "replace", done, *((errno.ENOENT,) if over else ()))
-        if answer == "ENOENT":
+        also = (errno.ENOENT,) if over else (errno.EIO,) if flags == os.O_EXCL else ()  # EIO: the draft was lost
+        answer = self._classify("save" if over else "replace", done, *also)
+        if answer in ("ENOENT", "EIO"):
             yield from self._create_directory(done)
             answer = "refused"
         self._records.written.append(Written(self.node, name, version, start, self._clock.now, answer))
