@@ -431,9 +431,10 @@ class Endpoint:
         """Queue a frame for paths that carry at most `budget` bytes of it in one datagram."""
         links, multicast = self.links, send.kind == "mcast"
         size = sealed_trains.piece_size(len(send.frame), budget + WHOLE_OVERHEAD)
-        allowed = multicast and size and not single and now >= self._trains_from
+        small = any(links.is_blocked(peer, link) for peer, link, _ in ways)
+        allowed = multicast and size and not (single or small) and now >= self._trains_from
         if not (allowed and all(links.opens_trains(peer, link) for peer, link, _ in ways)):
-            pieces = self._fragmenter.split(send.frame, budget, send.frame[:MCAST_HEAD] if multicast else b"")
+            pieces = self._fragmenter.split(send.frame, budget, send.frame[:MCAST_HEAD] if multicast else b"", small)
             self._send_data(ways, [self.security.seal_ring(piece, now) for piece in pieces], single, now)
             return
         train, segment = self.security.seal_train(send.frame, size, now), size + sealed_trains.HEAD

@@ -65,12 +65,13 @@ class Fragmenter:
         self._next_id = first_id & 0xFFFFFFFF
         self._recent_ids: dict[tuple[bytes, int], tuple[int, int]] = {}  # (name, number of pieces) -> (id, times sent)
 
-    def split(self, frame: bytes, budget: int, name: bytes = b"") -> list[bytes]:
+    def split(self, frame: bytes, budget: int, name: bytes = b"", small: bool = False) -> list[bytes]:
         """Return plaintexts of at most budget + 1 bytes: the whole frame if it fits, otherwise its fragments.
 
         budget: as returned by `budget_of` or `Links.frame_budget`.
         name:   a unique name for a frame that may be resent. Resent fragments complement those that have already
                 arrived, so the frame gets through even if many are lost.
+        small:  True for the smallest fragments that the format permits. A frame that fits is not split even then.
 
         Raises TooLarge if the frame exceeds MAX_FRAME bytes.
         """
@@ -81,7 +82,8 @@ class Fragmenter:
             raise TooLarge(f"frame of {total} bytes exceeds the limit of {MAX_FRAME}")
         room = budget + 1 - _HEAD.size
         assert room >= 2 * MIN_PIECE, f"packet size limit of {budget} bytes is too small for a fragment"
-        count = -(-total // room)
+        count = total // MIN_PIECE if small else -(-total // room)
+        count = -(-total // -(-total // count))  # so that the last piece is not empty
         size = -(-total // count)
         frame_id = self._frame_id(name, count)
         return [

@@ -248,6 +248,11 @@ class Links:
         path = self._paths.get((peer, link))
         return path is None or path.trains.passing
 
+    def is_blocked(self, peer: NodeId, link: LinkId) -> bool:
+        """Return True if this path drops even packets of the size that every path should carry (see mtu.py)."""
+        path = self._paths.get((peer, link))
+        return path is not None and path.mtu.blocked
+
     def opens_trains(self, peer: NodeId, link: LinkId) -> bool:
         """Return True if the peer has reported on this path that it opens frames that are sealed as a whole train."""
         path = self._paths.get((peer, link))

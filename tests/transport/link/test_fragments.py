@@ -209,3 +209,12 @@ def test_a_late_fragment_of_a_completed_frame_is_a_duplicate() -> None:
         joiner.receive(1, piece, 0.0)
     assert joiner.receive(1, pieces[0], 0.0) is None
     assert joiner.bytes_held(1) == 0 and joiner.stats.duplicates == 1
+
+
+def test_the_smallest_fragments_are_valid() -> None:
+    """They pass a filter that drops packets of 900 bytes."""
+    for size in (*range(1140, 1700), 8340, 63_000, 200_000, 256 << 10):
+        frame, reassembler = bytes([size % 251]) * size, Reassembler()
+        pieces = Fragmenter().split(frame, 1139, small=True)
+        assert max(map(len, pieces)) < 800
+        assert [reassembler.receive(1, piece, 0.0) for piece in pieces][-1] == frame
