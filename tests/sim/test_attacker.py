@@ -10,7 +10,7 @@ from tests.sim.network import Address, Conditions, Network, address_of
 from transport.security.handshake import COOKIE_SIZE, INIT_SIZE, RESPONSE_SIZE
 
 MTUS = {0: 1500, 1: 1500}
-SIZES = {1: INIT_SIZE, 2: RESPONSE_SIZE, 3: COOKIE_SIZE, 4: 90, 5: 400}
+SIZES = {1: INIT_SIZE, 2: RESPONSE_SIZE, 3: COOKIE_SIZE, 4: 90, 5: 400, 6: 400}
 
 
 class Machine:

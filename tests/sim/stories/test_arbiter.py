@@ -104,7 +104,7 @@ def test_two_nodes_need_no_arbiter_while_both_are_up(story: Story) -> None:
     assert s.quorate() == set()
     s.arbiter.start()
     continues(s, 2)
-    assert s.visible(call) == {2}
+    s.until(lambda: s.visible(call) == {2}, "the write", within=0.02)  # its commit may be known only with the new epoch
     s.acked(2, "y")
 
 
