@@ -25,7 +25,7 @@ def test_a_node_that_receives_only_small_packets_does_not_stop_the_others(story:
     """It misses the messages and leaves the ring, so the others continue without it."""
     s = story(3)
     s.formed()
-    s.filter_packets(900, 3)
+    s.filter_packets(500, 3)
     s.write(1, "x", value="x" * 5000)
     s.settled([1, 2], [3])
     s.ready(1, 2)
