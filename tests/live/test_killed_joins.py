@@ -125,7 +125,9 @@ def kill_web(site: JoinSite) -> None:
 
 
 def start_web(site: JoinSite) -> None:
+    """Start the member's web service, and wait until it listens. The next test may need it at once."""
     site.member.run(sys.executable, "-c", START)
+    wait(lambda: bool(site.member.run("ss", "-Hltn", "sport = 8006").stdout))
 
 
 def do_nothing(site: JoinSite) -> None:
