@@ -44,3 +44,9 @@ def _filesystem(directory: Path) -> str:
         if inside and len(point) >= len(best):
             best, found = point, f"{kind} on {device}"
     return found
+
+
+def stolen_seconds() -> float:
+    """Return how long a hypervisor has kept an average processor of this machine waiting, since its start."""
+    ticks = int(Path("/proc/stat").read_text().split(maxsplit=9)[8])
+    return ticks / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)

@@ -19,6 +19,8 @@ from bench.suites import throughput
 from bench.summary import Row
 from native.product import COPIES
 
+_NOISY = 0.03  # share of stolen time above which the figures of a suite should not be published
+
 
 def run(options: Options) -> list[str]:
     """Run the suites and return the missed budgets.
@@ -39,12 +41,14 @@ def run(options: Options) -> list[str]:
             if name in finished:
                 report.line(f"{name}: finished in the interrupted run\n")
                 continue
-            began = time.monotonic()
+            began, stolen = time.monotonic(), facts.stolen_seconds()
             with report.suite(name, number, len(suites)):
                 importlib.import_module(SUITES[name]).run(options, report)
             seconds = time.monotonic() - began
-            report.write(results.done_line(name, seconds))
-            report.line(f"{name}: {seconds:.0f} s, load now {facts.load():.2f}\n")
+            share = (facts.stolen_seconds() - stolen) / seconds
+            report.write({**results.done_line(name, seconds), "stolen": share})
+            noisy = f"; the hypervisor took {share:.0%} of the time: not a quiet machine" if share > _NOISY else ""
+            report.line(f"{name}: {seconds:.0f} s, load now {facts.load():.2f}{noisy}\n")
         missed = _conclude(report, options, old)
     finally:
         report.close()
