@@ -1,4 +1,4 @@
-"""Lets a handler answer a request from a callback. A task for each small write would double the time that it takes."""
+"""Lets a handler answer a request from a callback, which is faster than a task."""
 
 from __future__ import annotations
 
