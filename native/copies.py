@@ -23,7 +23,7 @@ from tempfile import mkdtemp
 from native.build import compiler_command
 
 ROOT = Path(__file__).resolve().parent.parent
-BUILT_BY = ("native/build.py", "native/cores.py", "native/rewrite.py")
+BUILT_BY = ("native/build.py", "native/cores.py", "native/lookups.py", "native/rewrite.py")
 KEPT = 3  # maximum number of copies; the most recently used ones are kept
 LOCK = "lock"
 MAKING = "making-"

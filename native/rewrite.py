@@ -1,10 +1,13 @@
 """Rewrites a module's source so that mypyc produces faster code. The program's behavior does not change.
 
-Four changes, none of which would help pure Python:
+Six changes, none of which would help pure Python:
 
 * A constant in capitals becomes Final, so its value is inserted where it is used.
 * A dataclass gets its `__init__`, `__eq__` and `__hash__` as source. Those that `dataclass` creates at run time would
   stay interpreted, and most allocated objects are dataclasses.
+* A class method of a dataclass creates objects by the name of the class, which becomes final. `cls(...)` would be a
+  call through the interpreter.
+* Functions of the standard library and of a Struct are looked up only once (lookups.py).
 * `isinstance(x, A | B)` becomes `isinstance(x, (A, B))`. The union would be created anew for each call.
 * A method that is replaced on an object (`tapped`, used by the simulator) calls an attribute that can be set, because
   the methods of a compiled object cannot be replaced.
@@ -18,6 +21,8 @@ import ast
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
+
+from native.lookups import hoist_lookups
 
 ReplacedMethods = Mapping[str, tuple[str, ...]]
 
@@ -38,6 +43,7 @@ def rewrite_source(text: str, tapped: ReplacedMethods | None = None) -> str:
     tapped: class -> methods that are replaced on objects; "" -> constants that are changed.
     """
     tree = ast.parse(text)
+    hoist_lookups(tree)
     assigned = _assigned(tree)
     for node in ast.walk(tree):
         match node:
@@ -45,7 +51,7 @@ def rewrite_source(text: str, tapped: ReplacedMethods | None = None) -> str:
                 node.args[1] = ast.Tuple(_members(union))
     tree.body = [made for node in tree.body for made in _statement(node, assigned, tapped or {})]
     at = next((at for at, node in enumerate(tree.body, 1) if _is_future(node)), 0)
-    tree.body.insert(at, ast.parse("from typing import Any, Final").body[0])
+    tree.body.insert(at, ast.parse("from typing import Any, Final, final").body[0])
     return ast.unparse(ast.fix_missing_locations(tree)) + "\n"
 
 
@@ -131,6 +137,16 @@ def _write_out(node: ast.ClassDef) -> None:
     keywords = ", ".join(f"{name}={value}" for name, value in kept.items())
     node.decorator_list[found[0]] = ast.parse(f"dataclass({keywords})", mode="eval").body
     node.body += [each for text in methods for each in ast.parse(text).body]
+    _create_by_name(node)
+
+
+def _create_by_name(node: ast.ClassDef) -> None:
+    """Replace `cls(...)`. If there is any, make the class final, so that mypyc refuses a subclass."""
+    calls = [each for each in ast.walk(node) if isinstance(each, ast.Call) and ast.unparse(each.func) == "cls"]
+    for call in calls:
+        call.func = ast.Name(node.name)
+    if calls:
+        node.decorator_list.insert(0, ast.Name("final"))
 
 
 def _fields(node: ast.ClassDef) -> list[Field]:

@@ -356,6 +356,31 @@ def test_a_union_in_isinstance_becomes_a_tuple() -> None:
     assert "isinstance(x, (a.A, B, C))" in rewrite_source("isinstance(x, a.A | B | C)")
 
 
+def test_library_functions_are_looked_up_once() -> None:
+    """A name that the module also uses for something else, and a type in an annotation, stay as they are."""
+    text = """
+import struct
+import time
+import zlib
+_HEAD = struct.Struct("!H")
+def check(data, time):
+    head: struct.Struct = _HEAD
+    return zlib.crc32(_HEAD.pack(_HEAD.size) + data), zlib.DEFLATED, time.hex()
+"""
+    written = rewrite_source(text)
+    assert "zlib__crc32(_HEAD__pack(_HEAD__size) + data), zlib__DEFLATED, time.hex()" in written
+    assert "head: struct.Struct" in written
+    assert loaded(written)["check"](b"x", 1.0) == loaded(text)["check"](b"x", 1.0)
+
+
+def test_a_dataclass_that_is_created_by_name_is_final() -> None:
+    """The class method of a subclass would return an object of the base class."""
+    text = "@dataclass\nclass Want:\n    seq: int\n    @classmethod\n    def decode(cls): return cls(1)"
+    written = rewrite_source(text)
+    assert "return Want(1)" in written and "@final\n" in written
+    assert "@final" not in rewrite_source(text.replace("cls(1)", "1"))
+
+
 def test_a_constant_changed_by_the_simulator_stays_a_variable() -> None:
     """Locks must expire within a run of twenty seconds, so compiled code must not contain their lifetime as a
     constant."""
