@@ -112,10 +112,8 @@ class LogRecord:
 
 def chain_of(previous: bytes, index: int, epoch: RingId, kind: RecordKind, body: bytes) -> bytes:
     """Return a record's chain: the SHA-256 of the previous chain, the record's head and its body."""
-    digest = hashlib.sha256(previous)
-    digest.update(_CHAINED_HEAD.pack(index, epoch.seq, epoch.rep, epoch.incarnation, kind))
-    digest.update(body)
-    return digest.digest()
+    head = _CHAINED_HEAD.pack(index, epoch.seq, epoch.rep, epoch.incarnation, kind)
+    return hashlib.sha256(b"".join((previous, head, body))).digest()
 
 
 def highest_level(records: Iterable[LogRecord]) -> int:

@@ -19,6 +19,10 @@ from transport.ids import NodeId
 COMPARE_INTERVAL = 5.0  # seconds between two comparisons while there are writes
 
 
+def _is_lowest(node: NodeId, nodes: set[NodeId]) -> bool:
+    return node in nodes and all(node <= other for other in nodes)  # much faster than min() with a default
+
+
 class TreeComparison:
     """Runs the comparisons of one configuration. A new comparison replaces the previous one.
 
@@ -47,7 +51,7 @@ class TreeComparison:
         primary = self._primary
         if not whole or self._compare_sent or not primary.opened or self._store.state.index <= self.index:
             return None
-        return self._last_compare + COMPARE_INTERVAL if min(primary.ready, default=None) == self.me else None
+        return self._last_compare + COMPARE_INTERVAL if _is_lowest(self.me, primary.ready) else None
 
     def update(self, whole: bool, now: float) -> None:
         """Send COMPARE if it is due, and this node's digest once its tree has reached the comparison's index."""
@@ -68,7 +72,7 @@ class TreeComparison:
         primary = self._primary
         if sender == self.me:
             self._compare_sent = False
-        if not primary.opened or sender != min(primary.ready, default=None):
+        if not primary.opened or not _is_lowest(sender, primary.ready):
             return
         self._last_compare = now  # this node may have to send the next COMPARE
         self.index = end

@@ -11,29 +11,20 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
+import struct
 import time
 from collections.abc import Callable
+from functools import partial
 
 _TFD_TIMER_ABSTIME = 1
 _NS = 1_000_000_000
-
-
-class _Timespec(ctypes.Structure):
-    _fields_ = [("sec", ctypes.c_long), ("nsec", ctypes.c_long)]
-
-
-class _Itimerspec(ctypes.Structure):
-    _fields_ = [("interval", _Timespec), ("value", _Timespec)]
-
+_ITIMERSPEC = struct.Struct("llll")  # seconds and nanoseconds of the interval, and of the deadline
 
 _libc = ctypes.CDLL(None, use_errno=True)
-_settime = _libc.timerfd_settime
-_settime.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.POINTER(_Itimerspec), ctypes.c_void_p)
+_settime = ctypes.PyDLL(None).timerfd_settime  # PyDLL keeps the interpreter lock, because the call does not block
 
-
-def clock() -> float:
-    """Return CLOCK_BOOTTIME in seconds. It keeps counting during suspend, so quorum verdicts still expire."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+clock: Callable[[], float] = partial(time.clock_gettime, time.CLOCK_BOOTTIME)
+"""Returns CLOCK_BOOTTIME in seconds. It keeps counting during suspend, so quorum verdicts still expire."""
 
 
 class Alarm:
@@ -42,15 +33,13 @@ class Alarm:
     Raises OSError if the kernel cannot provide a timer.
     """
 
-    __slots__ = ("_callback", "_descriptor", "_loop", "_pointer", "_spec")
+    __slots__ = ("_callback", "_descriptor", "_loop")
 
     def __init__(self, loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
         self._descriptor: int = _libc.timerfd_create(time.CLOCK_BOOTTIME, os.O_NONBLOCK | os.O_CLOEXEC)
         if self._descriptor < 0:
             code = ctypes.get_errno()
             raise OSError(code, f"timerfd_create: {os.strerror(code)}")
-        self._spec = _Itimerspec()
-        self._pointer = ctypes.pointer(self._spec)
         self._loop = loop
         self._callback = callback
         loop.add_reader(self._descriptor, self._on_ready)
@@ -62,9 +51,7 @@ class Alarm:
         """
         # Zero would disable the timer, and a negative value is invalid.
         sec, nsec = divmod(max(1, int(when * _NS)), _NS)
-        value = self._spec.value
-        value.sec, value.nsec = sec, nsec
-        _settime(self._descriptor, _TFD_TIMER_ABSTIME, self._pointer, None)
+        _settime(self._descriptor, _TFD_TIMER_ABSTIME, _ITIMERSPEC.pack(0, 0, sec, nsec), None)
 
     def close(self) -> None:
         """Stop the timer. This must be called only once."""

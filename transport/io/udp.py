@@ -17,7 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-from transport.ids import LinkId
+from transport.ids import MAX_LINKS, LinkId
 from transport.io.outqueue import OutQueue
 from transport.io.sockopts import (
     BUFFER_BYTES,
@@ -274,7 +274,7 @@ class UdpSockets:
         batch: list[Datagram] = []
         budget = [_BATCH_BYTES, _BATCH_READS]
         for round_number in range(_ROUNDS):
-            ready = self._epoll.poll(0)
+            ready = self._epoll.poll(0, MAX_LINKS)
             if not ready:
                 break
             for fd, what in ready:
@@ -321,7 +321,7 @@ class UdpSockets:
             budget[1] -= 1
             self.stats.reads += 1
             self.stats.bytes += size
-            address = format_source(source)
+            address = source if len(source) == 2 else format_source(source)
             segment = _segment_size(control) if control else size
             if cuts and (address[0], link) in cuts:
                 self.stats.cut_in += max(1, -(-size // max(1, segment)))

@@ -21,7 +21,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import inf
 
-from transport.core import earliest
+from transport.core import earliest, sooner
 from transport.ids import NodeId
 from transport.totem.context import RingContext
 from transport.totem.pace import JoinPace, join_gap
@@ -62,6 +62,7 @@ class MergeDetection:
 
     __slots__ = (
         "_announce_at",
+        "_compared_nodes",
         "_ctx",
         "_detect_at",
         "_evaluate_at",
@@ -70,6 +71,7 @@ class MergeDetection:
         "_failures",
         "_give_up_at",
         "_inside",
+        "_is_complete",
         "_merge_at",
         "_merge_since",
         "_pace",
@@ -83,6 +85,8 @@ class MergeDetection:
         self._views = views
         self._pace = JoinPace(ctx, 1)
         self._inside: frozenset[NodeId] = frozenset()
+        self._is_complete = False  # all of `_compared_nodes` are inside
+        self._compared_nodes: dict[NodeId, int] | None = None  # a new configuration replaces the context's dict
         self._failures: dict[_Outsiders, _Failure] = {}  # failed merges
         self._tried: _Outsiders | None = None  # the nodes that the current gather is meant to add
         self._announce_at: float | None = None
@@ -100,7 +104,7 @@ class MergeDetection:
 
         same_members: True if the ring has the same members and incarnations as the previous one.
         """
-        self._inside = frozenset(members)
+        self._inside, self._compared_nodes = frozenset(members), None
         if not same_members:
             self._failures.clear()
         elif self._tried is not None:
@@ -253,8 +257,10 @@ class MergeDetection:
         return to
 
     def next_timeout(self) -> float | None:
-        detect_at = None if self._ctx.nodes.keys() <= self._inside else self._detect_at  # no node is missing
-        send_at = earliest(self._announce_at, detect_at)
+        if self._compared_nodes is not self._ctx.nodes:
+            self._compared_nodes = self._ctx.nodes
+            self._is_complete = self._ctx.nodes.keys() <= self._inside
+        send_at = sooner(self._announce_at, None if self._is_complete else self._detect_at)
         if send_at is not None:
             send_at = self._pace.earliest(send_at)
-        return earliest(send_at, self._merge_at, self._give_up_at, self._evaluate_at)
+        return sooner(sooner(send_at, self._merge_at), sooner(self._give_up_at, self._evaluate_at))

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from transport.errors import WireError
 from transport.ids import MAX_RING_MEMBERS, NodeId, RingId
@@ -51,6 +52,7 @@ def pack_ring(ring_id: RingId) -> bytes:
     return RING_ID.pack(*ring_id)
 
 
+@lru_cache(maxsize=16)  # each token has one, and creating a RingId is slow
 def unpack_ring(data: bytes) -> RingId:
     """Decode a ring id. Raises WireError if its seq is out of range."""
     ring = RingId(*RING_ID.unpack(data))

@@ -50,8 +50,8 @@ class Operational:
         "_first_rest_seq",
         "_lag_logged",
         "_lag_since",
+        "_last_claims",
         "_last_forwarded",
-        "_last_values",
         "_others_at",
         "_others_until",
         "_quiet",
@@ -96,7 +96,7 @@ class Operational:
         self._reported: tuple[int, int | None] = (0, None)
         self._rotation = ring.max_rotation_time or 0.001  # estimated duration of a rotation without rests, in seconds
         self._beat_at = now - BEAT_SPACING
-        self._last_values: dict[NodeId, int] = {}
+        self._last_claims: list[int | None] = [None] * len(ring.members)
         self._lag_since: dict[NodeId, float] = {}
         self._lag_logged = now - LAG_LOG_EVERY
         if len(ring.members) == 1:
@@ -400,10 +400,10 @@ class Operational:
 
     def _emit_progress(self) -> None:
         ring = self.ring
-        values = {node: claim for node, claim in zip(ring.members, ring.claims, strict=True) if claim is not None}
-        if values != self._last_values:
-            self._last_values = values
-            self._ctx.events.append(Progress(ring.ring_id, dict(values)))
+        if ring.claims != self._last_claims:
+            self._last_claims = ring.claims[:]
+            values = {ring.members[at]: claim for at, claim in enumerate(ring.claims) if claim is not None}
+            self._ctx.events.append(Progress(ring.ring_id, values))
 
     def _emit_beat(self, sent_at: float, now: float) -> None:
         self._beat_at = now
