@@ -19,14 +19,18 @@ SLICE = 0.0003  # seconds of work between two pauses
 PAUSE = 0.0001  # seconds; enough for a waiting thread to wake up and take the lock
 
 
-def paced(items: Iterable[_T]) -> Iterator[_T]:
-    """Yield the items, and pause whenever the caller has worked on them for SLICE seconds."""
-    pause_at = time.monotonic() + SLICE
+def paced(items: Iterable[_T], rest: float = 0.0) -> Iterator[_T]:
+    """Yield the items, and pause whenever the caller has worked on them for SLICE seconds.
+
+    rest: the length of a pause, as a multiple of the processor time used since the last one. It leaves the processor to
+          ordinary programs, which this thread's real-time priority would delay.
+    """
+    pause_at, used = time.monotonic() + SLICE, time.thread_time()
     for item in items:
         yield item
         if time.monotonic() >= pause_at:
-            time.sleep(PAUSE)
-            pause_at = time.monotonic() + SLICE
+            time.sleep(max(PAUSE, rest * (time.thread_time() - used)))
+            pause_at, used = time.monotonic() + SLICE, time.thread_time()
 
 
 @contextmanager

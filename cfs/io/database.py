@@ -24,8 +24,8 @@ from pathlib import Path
 
 from cfs.io import files
 from cfs.io.background import paced
-from cfs.io.large_rows import insert_in_parts, is_small
-from cfs.limits import INLINE_BYTES, LEVEL, OUTCOMES, Limits
+from cfs.io.rows import insert_rows
+from cfs.limits import LEVEL, OUTCOMES, Limits
 from cfs.log.records import Lineage, LogPosition
 from cfs.tree.chunked_bytes import ChunkedBytes
 from cfs.tree.digest import DIGEST_BYTES, TreeDigest, decode_entry, encode_entry, encoded_type
@@ -38,7 +38,6 @@ from transport.errors import ClusterError
 FORMAT = 1
 _OUTCOME = ID_BYTES + RESULT_BYTES
 _INODE_RANGES = 1024  # a new database is filled in this many ranges of inodes
-_ROWS = 64  # inserted by one statement
 _U32 = struct.Struct("!I")
 _U64 = struct.Struct("!Q")
 _SCHEMA = f"""
@@ -133,7 +132,8 @@ class Database:
         sql.execute("BEGIN IMMEDIATE")
         try:
             sql.executemany("DELETE FROM tree WHERE path = ?", ((path,) for path in paced(delta.entries)))
-            self._insert_entries(entries)
+            # With OR FAIL, SQLite needs no journal for each statement.
+            insert_rows(sql, "INSERT OR FAIL", "tree", ((_columns_of(entry), entry.data) for entry in entries))
             if delta.outcomes:
                 packed = bytearray()
                 for ident, result in paced(delta.outcomes.items()):
@@ -149,29 +149,14 @@ class Database:
                     crc = zlib.crc32(ident + _U64.pack(staged.touched))
                     for chunk in staged.chunks:
                         crc = zlib.crc32(chunk, crc)
-                    insert_in_parts(sql, "INSERT", "staging", (ident, staged.touched, crc), ChunkedBytes(staged.chunks))
+                    row = (ident, staged.touched, crc), ChunkedBytes(staged.chunks)
+                    insert_rows(sql, "INSERT OR FAIL", "staging", [row])
             self._write_meta(delta, position, lineage)
             sql.execute("COMMIT")
         except BaseException:
             if sql.in_transaction:
                 sql.execute("ROLLBACK")
             raise
-
-    def _insert_entries(self, entries: Iterable[Entry]) -> None:
-        """Insert many rows per statement, because SQLite returns the interpreter lock to this thread after each one."""
-        values: list[object] = []
-        rows = size = 0
-        for entry in paced(entries):
-            if not is_small(entry.data):
-                insert_in_parts(self._sql, "INSERT", "tree", _columns_of(entry), entry.data)
-                continue
-            values += *_columns_of(entry), entry.data
-            rows, size = rows + 1, size + entry.size
-            if rows == _ROWS or size >= INLINE_BYTES:
-                self._sql.execute(_insert_statement(rows), values)
-                values, rows, size = [], 0, 0
-        if rows:
-            self._sql.execute(_insert_statement(rows), values)
 
     def _write_meta(self, delta: StateDelta, position: LogPosition, lineage: Lineage) -> None:
         state = Writer().raw(position.encode()).u64(delta.revision).raw(delta.digest).blob(delta.limits.encode())
@@ -248,11 +233,6 @@ class Database:
 
     def close(self) -> None:
         self._sql.close()
-
-
-def _insert_statement(rows: int) -> str:
-    """Return the statement that inserts rows into `tree`. With OR FAIL, SQLite needs no journal for the statement."""
-    return "INSERT OR FAIL INTO tree VALUES " + ",".join(["(?,?,?,?,?,?,?,?)"] * rows)
 
 
 def _by_inode(image: StateImage) -> Iterator[Entry]:

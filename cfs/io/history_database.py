@@ -23,7 +23,7 @@ from pathlib import Path
 
 from cfs.errors import NoSuchEntry
 from cfs.io.background import paced
-from cfs.io.large_rows import insert_in_parts, is_small
+from cfs.io.rows import Columns, insert_rows
 from cfs.tree.entries import DIRECTORY, Entry, ReplacedEntry
 from cfs.tree.entry_table import drain
 from cfs.tree.operations import TreeChange
@@ -38,6 +38,8 @@ PAGE_BYTES = 8 << 20
 PAGE_ENTRIES = 1000
 _COMMIT_BYTES = 4 << 20  # written or deleted in one transaction, which limits the write-ahead log
 _COMMIT_VERSIONS = 2000  # written in one transaction, and freed at once
+_REST = 3.0  # see `paced`; all nodes record the same changes at the same time
+_MAX_RESTING = 4000  # versions; more are written without rests, because readers and the shutdown wait for them
 _LAST = 2**63 - 1
 _SORTED = 1000  # entries sorted at once, which blocks all other threads
 _SCHEMA = f"""
@@ -95,6 +97,12 @@ class PastChange:
     gap: bool = False
 
 
+def _columns_of(entry: Entry, until: int, now: int) -> Columns:
+    """Return a row of `versions`, without its data."""
+    identity = (None, entry.path, entry.revision, until, entry.type, entry.created)
+    return *identity, entry.mtime, entry.writer, now, entry.size
+
+
 class HistoryDatabase:
     """An open history. Its methods block and raise sqlite3.Error or OSError. Only one thread at a time may use it."""
 
@@ -112,6 +120,7 @@ class HistoryDatabase:
                 "auto_vacuum = INCREMENTAL",  # before the file has any content
                 "journal_mode = WAL",
                 "synchronous = NORMAL",
+                "temp_store = MEMORY",  # for the journal of a statement with many rows
                 f"journal_size_limit = {_COMMIT_BYTES}",
             ):
                 self._sql.execute(f"PRAGMA {pragma}").fetchall()
@@ -142,7 +151,8 @@ class HistoryDatabase:
             return
         before = self.revision
         moves = [move for move in batch.moves if move.revision > before]
-        self._write_versions((one for one in batch.replaced if one[0] > before), now)
+        rest = _REST if len(batch.replaced) <= _MAX_RESTING else 0.0
+        self._write_versions((one for one in batch.replaced if one[0] > before), now, rest)
         with self._sql:
             self._sql.execute("BEGIN")
             self._add_gap(before + 1, batch.first - 1)
@@ -194,7 +204,7 @@ class HistoryDatabase:
             self._write_moves(removed, now)
             self._set_revision(revision)
 
-    def _write_versions(self, replaced: Iterable[ReplacedEntry], now: int) -> None:
+    def _write_versions(self, replaced: Iterable[ReplacedEntry], now: int, rest: float = 0.0) -> None:
         """Write versions in transactions of limited size. An interrupted call can be repeated."""
         versions: list[ReplacedEntry] = []
         size = 0
@@ -202,22 +212,16 @@ class HistoryDatabase:
             versions.append(version)
             size += version[1].size
             if size >= _COMMIT_BYTES or len(versions) >= _COMMIT_VERSIONS:
-                self._insert_versions(versions, now)
+                self._insert_versions(versions, now, rest)
                 versions, size = [], 0
         if versions:
-            self._insert_versions(versions, now)
+            self._insert_versions(versions, now, rest)
 
-    def _insert_versions(self, versions: list[ReplacedEntry], now: int) -> None:
+    def _insert_versions(self, versions: list[ReplacedEntry], now: int, rest: float) -> None:
+        rows = ((_columns_of(entry, until, now), entry.data) for until, entry in versions)
         with self._sql:
             self._sql.execute("BEGIN")
-            for until, entry in paced(versions):
-                identity = (None, entry.path, entry.revision, until, entry.type, entry.created)
-                row = (*identity, entry.mtime, entry.writer, now, entry.size)
-                if is_small(entry.data):
-                    sql = "INSERT OR REPLACE INTO versions VALUES (?,?,?,?,?,?,?,?,?,?,?)"
-                    self._sql.execute(sql, (*row, entry.data))
-                else:
-                    insert_in_parts(self._sql, "INSERT OR REPLACE", "versions", row, entry.data)
+            insert_rows(self._sql, "INSERT OR REPLACE", "versions", rows, rest)
         self.prune(now)
 
     def _write_moves(self, moves: Sequence[TreeChange], now: int) -> None:

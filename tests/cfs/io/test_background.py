@@ -25,16 +25,20 @@ class Clock:
     """Replaces the module `time`. Each reading takes `step` seconds."""
 
     def __init__(self) -> None:
-        self.now = self.step = 0.0
+        self.now = self.step = self.slept = 0.0
         self.pauses: list[float] = []
 
     def monotonic(self) -> float:
         self.now += self.step
         return self.now
 
+    def thread_time(self) -> float:
+        return self.now - self.slept
+
     def sleep(self, seconds: float) -> None:
         self.pauses.append(self.now)
         self.now += seconds
+        self.slept += seconds
 
 
 @pytest.fixture
@@ -98,3 +102,14 @@ def test_the_priority_is_lower_only_within_the_block(policy: int, before: int, d
             assert thread.submit(priorities).result() == (during, before)
         except PermissionError:
             pytest.skip("real-time scheduling is not permitted")
+
+
+@pytest.mark.parametrize(("versions", "rests"), [(500, True), (5000, False)])
+def test_the_history_leaves_the_processor_to_programs(clock: Clock, tmp_path: Path, versions: int, rests: bool) -> None:
+    """The changes of a second are recorded with long rests, but the removal of a large directory is not."""
+    clock.step = SLICE / 4
+    database = HistoryDatabase(tmp_path / "history.db")
+    replaced = [(versions + 1, file(number, b"old")) for number in range(1, versions + 1)]
+    database.write(HistoryBatch(1, versions + 1, replaced), 0)
+    database.close()
+    assert (clock.slept > clock.thread_time()) == rests

@@ -1,0 +1,61 @@
+"""Inserts files into SQLite without delaying other threads.
+
+Small files share a statement, because this thread competes for the interpreter lock after each one. Large files are
+inserted in parts, because no other thread can run while SQLite copies a bound value.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable
+
+from cfs.io.background import paced
+from cfs.limits import INLINE_BYTES
+from cfs.tree.chunked_bytes import Content
+
+_ROWS = 64  # inserted by one statement
+
+Columns = tuple[object, ...]
+
+
+def insert_rows(
+    sql: sqlite3.Connection, verb: str, table: str, rows: Iterable[tuple[Columns, Content]], rest: float = 0.0
+) -> None:
+    """Insert rows in their order. The caller must have begun a transaction.
+
+    verb: INSERT OR FAIL, or INSERT OR REPLACE.
+    rows: the values of all columns but the last, and the file's content for the last.
+    rest: see `paced`.
+    """
+    values: list[object] = []
+    count = size = 0
+    for row, data in paced(rows, rest):
+        is_small = isinstance(data, bytes) and len(data) <= INLINE_BYTES
+        if is_small:
+            values += *row, data
+            count, size = count + 1, size + len(data)
+        if not is_small or count == _ROWS or size >= INLINE_BYTES:
+            _insert_together(sql, verb, table, values, count)
+            values, count, size = [], 0, 0
+        if not is_small:
+            _insert_in_parts(sql, verb, table, row, data)
+    _insert_together(sql, verb, table, values, count)
+
+
+def _insert_together(sql: sqlite3.Connection, verb: str, table: str, values: list[object], count: int) -> None:
+    if count:
+        row = f"({','.join('?' * (len(values) // count))})"
+        sql.execute(f"{verb} INTO {table} VALUES {','.join([row] * count)}", values)
+
+
+def _insert_in_parts(sql: sqlite3.Connection, verb: str, table: str, row: Columns, data: Content) -> None:
+    """Insert one large row. Without cache spilling, SQLite does not write the placeholder zeros to disk first."""
+    sql.execute("PRAGMA cache_spill = 0")
+    try:
+        made = sql.execute(f"{verb} INTO {table} VALUES ({'?,' * len(row)} zeroblob(?))", (*row, len(data)))
+        assert made.lastrowid is not None
+        with sql.blobopen(table, "data", made.lastrowid) as blob:
+            for start in paced(range(0, len(data), INLINE_BYTES)):
+                blob.write(data[start : start + INLINE_BYTES])
+    finally:
+        sql.execute("PRAGMA cache_spill = 1")
