@@ -46,6 +46,7 @@ def rings(data: bytes) -> None:
             taken = requests.take(1 + draw.below(5))
             assert 1 <= len(taken) <= 5
             assert all(16 <= len(message) <= MAX_MESSAGE for message in taken)
+            requests.release()
         os.pwrite(header, struct.pack("=I", draw.number((0, size // 4)) & 0xFFFFFFFF), 4)
         with contextlib.suppress(OSError):
             messages = [(b"", b"y" * draw.below(MAX_MESSAGE + 1)) for _ in range(draw.below(100))]

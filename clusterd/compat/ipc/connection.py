@@ -22,6 +22,9 @@ from transport.core import Log
 
 MAX_QUEUED = 32 << 20
 """Bytes of events that wait for a program that does not read them. With more, it is disconnected."""
+POLL = 0.0001
+"""Seconds after a response for which a program's next request is awaited without sleeping, if its last one came that
+soon. Programs such as corosync-cmapctl make many calls in a row, and waking the daemon takes longer than answering."""
 _BYTES = 4096
 _RETRY, _LONGEST_RETRY = 0.001, 0.05
 """Limits in seconds for the pause before the next attempt to write to a full ring. Its reader sends no signal."""
@@ -82,6 +85,8 @@ class Connection:
         self._announced = 0  # requests that are in the ring
         self._requests: deque[bytes] = deque()  # those that were taken from it
         self._scheduled = False
+        self._polling = False
+        self._poll_until = 0.0  # POLL after the last response
         self._blocked = False  # the session has postponed the first request
         self._events: deque[tuple[bytes, bytes | memoryview]] = deque()
         self._queued = 0  # bytes in `_events`
@@ -127,7 +132,18 @@ class Connection:
             return
         self._announced += len(data)
         if not self._blocked and not self._scheduled:
+            in_a_row, responses = time.monotonic() < self._poll_until, self.counters.responses
             self._handle_request()  # the first one at once, the others when it is this program's turn
+            if in_a_row and self.counters.responses > responses and not self._polling:
+                self._polling = True
+                self._budget.call_soon(self._poll)
+
+    def _poll(self) -> None:
+        if not self.closed:
+            self._on_readable()
+        self._polling = not self.closed and time.monotonic() < self._poll_until
+        if self._polling:
+            self._budget.call_soon(self._poll)
 
     def _schedule(self) -> None:
         if not self._scheduled and not self.closed:
@@ -156,6 +172,11 @@ class Connection:
             self._requests.popleft()
             self.counters.requests += 1
             self._blocked = False
+        try:
+            if not self.closed:
+                self._request_ring.release()  # only now, because the program may be waiting for a response
+        except OSError as error:
+            self.close(f"its requests are unreadable: {error}")
         if not self._blocked and (self._requests or self._announced):
             self._schedule()
 
@@ -182,6 +203,7 @@ class Connection:
             return
         if written:
             self.counters.responses += 1
+            self._poll_until = time.monotonic() + POLL
         else:
             self.disconnect("it does not read its responses")
 

@@ -54,8 +54,12 @@ class _Ring:
 class RequestRing(_Ring):
     """The ring from which the server reads."""
 
+    def __init__(self, header: int, data: int, max_message: int) -> None:
+        super().__init__(header, data, max_message)
+        self._taken = 0  # messages that have not been released
+
     def take(self, count: int) -> list[bytes]:
-        """Remove and return the next messages, at least one and at most `count`.
+        """Return the next messages, at least one and at most `count`. `release` must follow before the next call.
 
         count: the number of messages that the client has certainly written.
 
@@ -83,10 +87,16 @@ class RequestRing(_Ring):
             messages.append(message)
             taken = first + (length + 3 & ~3)
         self._position = (start + taken) % size
-        # In this order. Otherwise, the client would see equal positions with a count above zero: a full ring.
-        self._semaphore.take(len(messages))
-        os.pwrite(self._header, _WORD.pack(self._position // 4), _READ_AT)
+        self._taken = len(messages)
         return messages
+
+    def release(self) -> None:
+        """Return the room of the taken messages to the client, if there are any. Raises OSError."""
+        taken, self._taken = self._taken, 0
+        if taken:
+            # In this order. Otherwise, the client would see equal positions with a count above zero: a full ring.
+            self._semaphore.take(taken)
+            os.pwrite(self._header, _WORD.pack(self._position // 4), _READ_AT)
 
     def _read(self, start: int, length: int) -> bytes:
         data = os.pread(self._data, min(length, self._size - start), start)

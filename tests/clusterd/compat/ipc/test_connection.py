@@ -8,8 +8,10 @@ import errno
 import os
 import socket
 import struct
+import time
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -49,6 +51,27 @@ async def test_postponed_request_is_repeated_before_others(tmp_path: Path) -> No
         session.client.resume()
         await until(lambda: len(session.received) == 3)
         assert [message[0] for message in session.received] == [POSTPONE, IGNORE, IGNORE]
+        client.close()
+
+
+async def test_only_calls_in_a_row_are_polled_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Polling serves the next calls, and ends when the program pauses."""
+    now = [1.0]
+    monkeypatch.setattr(connection, "time", SimpleNamespace(monotonic=lambda: now[0], time=time.time))
+    async with site(tmp_path) as running:
+        client = await connect(running)
+
+        async def call_and_check() -> bool:
+            served = len(running.session.received)
+            client.send(ECHO)
+            await until(lambda: len(running.session.received) > served)
+            return next(iter(running.services.connections))._polling
+
+        await until(lambda: running.services.connections)
+        assert [await call_and_check() for _ in range(3)] == [False, True, True]
+        now[0] += 2 * connection.POLL
+        await until(lambda: not next(iter(running.services.connections))._polling)
+        assert not await call_and_check()
         client.close()
 
 

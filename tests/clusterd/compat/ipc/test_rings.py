@@ -79,6 +79,7 @@ def test_requests_of_all_lengths_arrive_over_the_end_of_the_ring(rings: Rings) -
         message = HEADER + os.urandom(length)
         rings.sent.write(message)
         assert rings.requests.take(1) == [message]
+        rings.requests.release()
         assert rings.sent.count == 0
         assert rings.sent.word(0) == rings.sent.word(4)
 
@@ -89,6 +90,9 @@ def test_several_requests_are_taken_at_once(rings: Rings) -> None:
     for message in messages:
         rings.sent.write(message)
     assert rings.requests.take(30) == messages[:30]
+    assert rings.sent.count == 50
+    rings.requests.release()
+    rings.requests.release()
     assert rings.sent.count == 20
     assert rings.requests.take(20) == messages[30:]
 
@@ -153,8 +157,9 @@ def test_truncated_header_is_an_error(rings: Rings) -> None:
     rings.sent.write(HEADER)
     os.truncate(ring_names(str(rings.place), "test")[0] + "-header", 0)
     os.truncate(ring_names(str(rings.place), "test")[1] + "-header", 0)
+    rings.requests.take(1)
     with pytest.raises(OSError, match="no longer accessible"):
-        rings.requests.take(1)
+        rings.requests.release()
     with pytest.raises(OSError, match="no longer accessible"):
         rings.output.write(parts([b"one"]))
 
