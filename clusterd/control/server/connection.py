@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeGuard, cast
 
 from pydantic import ValidationError
 
@@ -23,13 +23,13 @@ from clusterd.control import errors, frames
 from clusterd.control.codes import PROTOCOL
 from clusterd.control.operation import HandledOperation
 from clusterd.control.operations import LOG_WRITE
-from clusterd.control.requests import Change, Lease, Request
+from clusterd.control.requests import Lease, Request
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.credentials import Peer, peer_of
-from clusterd.control.server.later_answer import LaterAnswer
+from clusterd.control.server.pending_requests import PendingRequests
 from clusterd.control.server.subscriptions import Subscription
 from clusterd.control.server.uploads import PIECE_BYTES, Contents
-from transport.errors import ClusterError, OutcomeUnknown
+from transport.errors import ClusterError
 
 if TYPE_CHECKING:
     from clusterd.control.server.server import ControlServer
@@ -62,11 +62,6 @@ class Node(Protocol):
     def log_index(self) -> int: ...
 
 
-class _Running(NamedTuple):
-    cancel: Callable[[], object]
-    request: Request
-
-
 class Connection(asyncio.Protocol):
     """Serves one accepted socket, as its asyncio protocol. Operations use it as their `Client`.
 
@@ -83,8 +78,7 @@ class Connection(asyncio.Protocol):
         self._limits = server.limits
         self._reader = frames.Reader(_SMALL_MESSAGE, _FEW_ITEMS)
         self._contents = Contents(0)
-        self._requests: dict[int, _Running] = {}
-        self._unstarted: set[int] = set()  # requests whose task has not run yet
+        self._requests = PendingRequests(server, self)
         self._subscriptions: dict[int, Subscription] = {}
         self._greeted = False
         self._credential = ""  # the ticket or token of the user for whom the process acts
@@ -148,8 +142,7 @@ class Connection(asyncio.Protocol):
         self._drained.set()
         if self._deadline is not None:
             self._deadline.cancel()
-        for running in list(self._requests.values()):
-            running.cancel()
+        self._requests.cancel_all()
         for subscription in self._subscriptions.values():
             subscription.close()
         self._subscriptions.clear()
@@ -157,8 +150,7 @@ class Connection(asyncio.Protocol):
 
     def close(self) -> None:
         """Answer every pending request with an error, then close the connection."""
-        for ident, running in self._requests.items():
-            self.send({"id": ident, "error": self._unanswered(running.request)})
+        self._requests.refuse_all()
         self._open = False
         self._transport.close()
 
@@ -178,7 +170,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def has_unstarted_requests(self) -> bool:
-        return bool(self._unstarted)
+        return bool(self._requests.unstarted)
 
     @property
     def connected(self) -> bool:
@@ -209,6 +201,29 @@ class Connection(asyncio.Protocol):
 
     def socket_counts(self) -> SocketCounts:
         return self._server.stats.counts()
+
+    # called by the pending requests
+
+    async def wait_for_room(self) -> None:
+        """Wait until the write buffer is below its high-water mark, or the connection has ended."""
+        while self._open and not self._drained.is_set():
+            await self._drained.wait()
+
+    def on_task_started(self) -> None:
+        if self._shares_time:
+            self._server.readers_budget.charge_turn()
+
+    def on_request_ended(self, inside_node: bool) -> None:
+        """Continue with requests that have waited for this one.
+
+        inside_node: True if the node may be reporting events, so that the next request must wait for its turn.
+        """
+        if not self._open or self._reading or self._pumping:
+            return
+        if inside_node:
+            self._pump_later()
+        else:
+            self._continue()
 
     # received messages
 
@@ -343,9 +358,7 @@ class Connection(asyncio.Protocol):
         self.send(hello if error is None else {**hello, "error": error})
 
     def _cancel(self, ident: int) -> None:
-        running = self._requests.get(ident)
-        if running is not None:
-            running.cancel()
+        self._requests.cancel(ident)
         subscription = self._subscriptions.pop(ident, None)
         if subscription is not None:
             subscription.close()
@@ -386,13 +399,13 @@ class Connection(asyncio.Protocol):
             elif operation.stream:
                 self._subscribe(ident, operation, request)
             else:
-                self._start(ident, name, operation.run(self._node, request, self, ident), request)
+                self._requests.add(ident, name, operation.run(self._node, request, self, ident), request)
         except ValidationError as error:
             self._refuse(ident, "USAGE", errors.first_problem(name, error), "")
         except ClusterError as error:
             self.send({"id": ident, "error": errors.describe(error, self._node.node_id)})
         except Exception:
-            self._answer_bug(ident, name, request)
+            self._requests.answer_bug(ident, name, request)
 
     def _denied_path(self, request: Request) -> str:
         """Return the reason for refusing a request that names a path to which the caller has no access, or ""."""
@@ -406,99 +419,6 @@ class Connection(asyncio.Protocol):
             if not authority.may_read(self.caller, path):
                 return f"{path or '/'}: only root, the daemon's user and members of its group may read files"
         return ""
-
-    def _start(self, ident: int, name: str, result: object, request: Request) -> None:
-        if isinstance(result, LaterAnswer):
-            self._answer_later(ident, result, request)
-        elif asyncio.iscoroutine(result):
-            if self._shares_time:
-                self._server.readers_budget.charge_turn()
-            task = self._server.loop.create_task(self._finish(ident, name, result, request))
-            self._requests[ident] = _Running(task.cancel, request)
-            self._unstarted.add(ident)
-            task.add_done_callback(lambda _: self._finished(ident, result))
-        else:
-            self.send({"id": ident, "ok": result})
-
-    def _answer_later(self, ident: int, later: LaterAnswer, request: Request) -> None:
-        if later.result is not None:
-            later.abandon()
-            self._send_result(ident, later.result)
-            return
-        timer: asyncio.TimerHandle | None = None
-
-        def end() -> None:
-            later.abandon()
-            if timer is not None:
-                timer.cancel()
-            del self._requests[ident]
-            if self._open and not self._reading and not self._pumping:
-                self._pump_later()
-
-        def deliver(result: object) -> None:
-            end()
-            self._send_result(ident, result)
-
-        def time_out() -> None:
-            end()
-            self.send({"id": ident, "error": self._timed_out(request, seconds)})
-
-        later.deliver = deliver
-        self._requests[ident] = _Running(end, request)
-        seconds = request.patience()
-        if seconds is not None and seconds <= later.within:
-            timer = self._server.loop.call_later(seconds, time_out)
-
-    def _send_result(self, ident: int, result: object) -> None:
-        if isinstance(result, ClusterError):
-            self.send({"id": ident, "error": errors.describe(result, self._node.node_id)})
-        else:
-            self.send({"id": ident, "ok": result})
-
-    def _finished(self, ident: int, work: Coroutine[Any, Any, object]) -> None:
-        work.close()  # the task may have been cancelled before it started
-        self._requests.pop(ident, None)
-        self._unstarted.discard(ident)
-        if self._open and not self._reading:
-            self._continue()
-
-    async def _finish(self, ident: int, name: str, work: Coroutine[Any, Any, object], request: Request) -> None:
-        self._unstarted.discard(ident)
-        seconds = request.patience()
-        try:
-            async with asyncio.timeout(seconds) as timer:
-                answer = {"id": ident, "ok": await work}
-        except TimeoutError:
-            if not timer.expired():
-                self._answer_bug(ident, name, request)
-                return
-            answer = {"id": ident, "error": self._timed_out(request, seconds)}
-        except ClusterError as error:
-            answer = {"id": ident, "error": errors.describe(error, self._node.node_id)}
-        except Exception:
-            self._answer_bug(ident, name, request)
-            return
-        while self._open and not self._drained.is_set():  # do not encode the answer yet, because that would copy it
-            await self._drained.wait()
-        try:
-            self.send(answer)
-        except (ValueError, TypeError):
-            self._answer_bug(ident, name, request)
-
-    def _timed_out(self, request: Request, seconds: float | None) -> dict[str, Any]:
-        if isinstance(request, Change):
-            return self._unknown(request, f"no confirmation within {seconds:g} s")
-        text = f"no response within {seconds:g} s"
-        return errors.make("TIMEOUT", text, "nothing was changed", self._node.node_id)
-
-    def _unanswered(self, request: Request) -> dict[str, Any]:
-        if isinstance(request, Change):
-            return self._unknown(request, "this node is leaving the cluster, so the outcome is unknown")
-        return errors.make("NO_DAEMON", "this node is leaving the cluster", "use another node", self._node.node_id)
-
-    def _unknown(self, request: Request, text: str) -> dict[str, Any]:
-        error = OutcomeUnknown(text, getattr(request, "operation_id", ""))
-        return errors.describe(error, self._node.node_id)
 
     def _subscribe(self, ident: int, operation: HandledOperation, request: Request) -> None:
         if len(self._subscriptions) >= self._limits.subscriptions:
@@ -514,16 +434,3 @@ class Connection(asyncio.Protocol):
 
     def _refuse(self, ident: int, code: str, message: str, hint: str) -> None:
         self.send({"id": ident, "error": errors.make(code, message, hint, self._node.node_id)})
-
-    def _answer_bug(self, ident: int, name: str, request: Request | None) -> None:
-        """Count and log the exception that is being handled, and answer its request.
-
-        request: None if the exception was raised before the request was checked.
-        """
-        self._server.stats.bugs += 1
-        self._server.log.error(f"local socket: operation {name[:40]} failed", exc_info=True)
-        text = f"{name[:40]} failed with an internal error; see the daemon's log"
-        if isinstance(request, Change):
-            self.send({"id": ident, "error": self._unknown(request, text)})
-        else:
-            self._refuse(ident, "FAILED", text, "")
