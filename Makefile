@@ -11,7 +11,7 @@
 PY := .venv/bin/python
 
 .PHONY: help demo install install-qnetd uninstall uninstall-qnetd docs test check sim speed stories mutants bench \
-	bench-peers wheel deb repo fuzz torture lock clean venv venv-bench venv-dev venv-docs venv-fuzz
+	bench-peers wheel deb repo fuzz torture lock clean venv venv-dev venv-docs venv-fuzz
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
@@ -37,9 +37,6 @@ help:
 
 venv:
 	@requirements/venv.sh base
-
-venv-bench:
-	@requirements/venv.sh bench
 
 venv-dev:
 	@requirements/venv.sh dev
@@ -90,9 +87,10 @@ stories: venv-dev
 mutants: venv-dev
 	@$(PY) -m tests.mutants $(NAMES) $(if $(REFRESH),--refresh) $(if $(EVERY),--all-seeds)
 
-bench: $(if $(INTERPRETED),venv-bench,venv-dev)
-	@$(PY) -m bench $(SUITES) $(if $(INTERPRETED),,--compiled) $(if $(FULL),--full) $(if $(BUDGET),--budget) \
-		$(if $(COMPARE),--compare $(COMPARE))
+bench:
+	@requirements/bench.sh $(if $(INTERPRETED),bench,dev)
+	@.venv/bench/bin/python -m bench $(SUITES) $(if $(INTERPRETED),,--compiled) $(if $(FULL),--full) \
+		$(if $(BUDGET),--budget) $(if $(COMPARE),--compare $(COMPARE))
 
 wheel: venv-dev
 	@$(PY) -m native.wheel

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import sys
 from pathlib import Path
 
 
@@ -14,7 +15,7 @@ def machine(directory: Path) -> dict[str, str | int | float]:
         "cores": len(os.sched_getaffinity(0)),
         "memory_mib": int(_first("/proc/meminfo", "MemTotal").split()[0]) >> 10,
         "kernel": platform.release(),
-        "python": platform.python_version(),
+        "python": f"{platform.python_version()} in {sys.base_prefix}",
         "disk": _filesystem(directory),
         "load_1m": load(),
         "root": os.geteuid() == 0,

@@ -17,7 +17,8 @@ need libcpg-dev test -e /usr/include/corosync/cpg.h
 need libquorum-dev test -e /usr/include/corosync/quorum.h
 need gcc command -v cc
 need libc6-dev test -e /usr/include/stdio.h # gcc only recommends it
-need python3-dev python3 -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")'
+need python3-dev /usr/bin/python3 -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")'
+need python3-venv /usr/bin/python3 -c 'import ensurepip'
 need iproute2 command -v ip
 need nftables command -v nft
 if [ -z "$missing" ]; then
