@@ -39,7 +39,7 @@ PAGE_ENTRIES = 1000
 _COMMIT_BYTES = 4 << 20  # written or deleted in one transaction, which limits the write-ahead log
 _COMMIT_VERSIONS = 2000  # written in one transaction, and freed at once
 _REST = 3.0  # see `paced`; all nodes record the same changes at the same time
-_MAX_RESTING = 4000  # versions; more are written without rests, because readers and the shutdown wait for them
+_RESTING_COMMITS = 2  # a larger batch is written without rests, because readers and the shutdown wait for it
 _LAST = 2**63 - 1
 _SORTED = 1000  # entries sorted at once, which blocks all other threads
 _SCHEMA = f"""
@@ -120,7 +120,6 @@ class HistoryDatabase:
                 "auto_vacuum = INCREMENTAL",  # before the file has any content
                 "journal_mode = WAL",
                 "synchronous = NORMAL",
-                "temp_store = MEMORY",  # for the journal of a statement with many rows
                 f"journal_size_limit = {_COMMIT_BYTES}",
             ):
                 self._sql.execute(f"PRAGMA {pragma}").fetchall()
@@ -151,7 +150,9 @@ class HistoryDatabase:
             return
         before = self.revision
         moves = [move for move in batch.moves if move.revision > before]
-        rest = _REST if len(batch.replaced) <= _MAX_RESTING else 0.0
+        size = sum(entry.size for _, entry in paced(batch.replaced))
+        commits = max(size / _COMMIT_BYTES, len(batch.replaced) / _COMMIT_VERSIONS)
+        rest = _REST if commits <= _RESTING_COMMITS else 0.0
         self._write_versions((one for one in batch.replaced if one[0] > before), now, rest)
         with self._sql:
             self._sql.execute("BEGIN")
@@ -219,9 +220,13 @@ class HistoryDatabase:
 
     def _insert_versions(self, versions: list[ReplacedEntry], now: int, rest: float) -> None:
         rows = ((_columns_of(entry, until, now), entry.data) for until, entry in versions)
-        with self._sql:
-            self._sql.execute("BEGIN")
-            insert_rows(self._sql, "INSERT OR REPLACE", "versions", rows, rest)
+        self._sql.execute("PRAGMA temp_store = MEMORY")  # for the journal of each statement, but not for large sorts
+        try:
+            with self._sql:
+                self._sql.execute("BEGIN")
+                insert_rows(self._sql, "INSERT OR REPLACE", "versions", rows, rest)
+        finally:
+            self._sql.execute("PRAGMA temp_store = DEFAULT")
         self.prune(now)
 
     def _write_moves(self, moves: Sequence[TreeChange], now: int) -> None:

@@ -13,7 +13,7 @@ from cfs.io.background import paced
 from cfs.limits import INLINE_BYTES
 from cfs.tree.chunked_bytes import Content
 
-_ROWS = 64  # inserted by one statement
+_ROWS = (64, 8, 1)  # inserted by one statement; few sizes, because each cached statement keeps its last values
 
 Columns = tuple[object, ...]
 
@@ -34,7 +34,7 @@ def insert_rows(
         if is_small:
             values += *row, data
             count, size = count + 1, size + len(data)
-        if not is_small or count == _ROWS or size >= INLINE_BYTES:
+        if not is_small or count == _ROWS[0] or size >= INLINE_BYTES:
             _insert_together(sql, verb, table, values, count)
             values, count, size = [], 0, 0
         if not is_small:
@@ -43,9 +43,13 @@ def insert_rows(
 
 
 def _insert_together(sql: sqlite3.Connection, verb: str, table: str, values: list[object], count: int) -> None:
-    if count:
-        row = f"({','.join('?' * (len(values) // count))})"
-        sql.execute(f"{verb} INTO {table} VALUES {','.join([row] * count)}", values)
+    columns, done = len(values) // max(1, count), 0
+    row = f"({','.join('?' * columns)})"
+    for rows in _ROWS:
+        while count - done >= rows:
+            statement = f"{verb} INTO {table} VALUES {','.join([row] * rows)}"
+            sql.execute(statement, values[done * columns : (done + rows) * columns])
+            done += rows
 
 
 def _insert_in_parts(sql: sqlite3.Connection, verb: str, table: str, row: Columns, data: Content) -> None:

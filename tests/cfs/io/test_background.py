@@ -112,4 +112,4 @@ def test_the_history_leaves_the_processor_to_programs(clock: Clock, tmp_path: Pa
     replaced = [(versions + 1, file(number, b"old")) for number in range(1, versions + 1)]
     database.write(HistoryBatch(1, versions + 1, replaced), 0)
     database.close()
-    assert (clock.slept > clock.thread_time()) == rests
+    assert (clock.slept > clock.thread_time() / 2) == rests

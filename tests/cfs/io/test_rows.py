@@ -11,7 +11,7 @@ from cfs.io.rows import insert_rows
 from cfs.limits import INLINE_BYTES
 
 
-@pytest.mark.parametrize("sizes", [[], [3] * 200, [1, INLINE_BYTES + 1, 2, INLINE_BYTES, 0, 3 * INLINE_BYTES]])
+@pytest.mark.parametrize("sizes", [[], [3] * 211, [1, INLINE_BYTES + 1, 2, INLINE_BYTES, 0, 3 * INLINE_BYTES]])
 def test_small_and_large_rows_keep_their_order(sizes: list[int]) -> None:
     """The history deletes its oldest versions by their row ids."""
     contents = [bytes([number]) * size for number, size in enumerate(sizes)]
