@@ -22,7 +22,7 @@ from transport.core import Log
 
 MAX_QUEUED = 32 << 20
 """Bytes of events that wait for a program that does not read them. With more, it is disconnected."""
-POLL = 0.0001
+POLL = 0.0001 if len(os.sched_getaffinity(0)) > 1 else 0.0  # the program needs a processor meanwhile
 """Seconds after a response for which a program's next request is awaited without sleeping, if its last one came that
 soon. Programs such as corosync-cmapctl make many calls in a row, and waking the daemon takes longer than answering."""
 _BYTES = 4096
@@ -136,14 +136,15 @@ class Connection:
             self._handle_request()  # the first one at once, the others when it is this program's turn
             if in_a_row and self.counters.responses > responses and not self._polling:
                 self._polling = True
-                self._budget.call_soon(self._poll)
+                self._loop.call_soon(self._poll)
 
     def _poll(self) -> None:
+        """Look for a request once per iteration of the loop, so that the ring never waits for more than one."""
         if not self.closed:
             self._on_readable()
         self._polling = not self.closed and time.monotonic() < self._poll_until
         if self._polling:
-            self._budget.call_soon(self._poll)
+            self._loop.call_soon(self._poll)
 
     def _schedule(self) -> None:
         if not self._scheduled and not self.closed:

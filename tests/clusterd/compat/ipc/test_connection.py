@@ -57,6 +57,7 @@ async def test_postponed_request_is_repeated_before_others(tmp_path: Path) -> No
 async def test_only_calls_in_a_row_are_polled_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Polling serves the next calls, and ends when the program pauses."""
     now = [1.0]
+    monkeypatch.setattr(connection, "POLL", 0.0001)
     monkeypatch.setattr(connection, "time", SimpleNamespace(monotonic=lambda: now[0], time=time.time))
     async with site(tmp_path) as running:
         client = await connect(running)
