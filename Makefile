@@ -89,7 +89,7 @@ mutants: venv-dev
 
 bench:
 	@requirements/bench.sh $(if $(INTERPRETED),bench,dev)
-	@.venv/bench/bin/python -m bench $(SUITES) $(if $(INTERPRETED),,--compiled) $(if $(FULL),--full) \
+	@.venv-bench/bin/python -m bench $(SUITES) $(if $(INTERPRETED),,--compiled) $(if $(FULL),--full) \
 		$(if $(BUDGET),--budget) $(if $(COMPARE),--compare $(COMPARE))
 
 wheel: venv-dev
@@ -116,5 +116,6 @@ lock: venv
 	@requirements/lock.sh
 
 clean:
-	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis build dist *.egg-info bench/results
+	@rm -rf .venv .venv-bench .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
+	@rm -rf build dist *.egg-info bench/results
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +

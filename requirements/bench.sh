@@ -1,5 +1,5 @@
 #!/bin/sh
-# Creates or updates the benchmark's environment, .venv/bench: bench.sh bench|dev   (dev can compile; see venv.sh)
+# Creates or updates the benchmark's environment, .venv-bench: bench.sh bench|dev   (dev can compile; see venv.sh)
 #
 # It uses the system's Python if possible, as the packages do. Distributions build theirs with profile-guided
 # optimization, which pyenv omits by default. PYTHON selects another one.
@@ -11,4 +11,4 @@ sys.exit(sys.version_info < (3, 11))'
 if [ -z "${PYTHON:-}" ] && /usr/bin/python3 -c "$complete" 2>/dev/null; then
     export PYTHON=/usr/bin/python3
 fi
-VENV=.venv/bench SOURCE=../../../../.. exec requirements/venv.sh "$1"
+VENV=.venv-bench exec requirements/venv.sh "$1"
