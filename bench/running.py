@@ -6,11 +6,13 @@ import importlib
 import importlib.util
 import time
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from bench import budgets, compare, contest, facts, floors, results, subjects, tables
 from bench import place as places
 from bench.arguments import PEERS, SUITES, WIRED, Options
+from bench.awake import processors_awake
 from bench.mount import mounts
 from bench.peers import compiled, token
 from bench.place import Unusable
@@ -35,14 +37,15 @@ def run(options: Options) -> list[str]:
     places.remove_stale(options.directory)
     report, path = _open(options, suites)
     try:
-        _introduce(options, report, left_out)
+        with _awake(options.awake):
+            _introduce(options, report, left_out)
         finished = results.done(report.rows)
         for number, name in enumerate(suites):
             if name in finished:
                 report.line(f"{name}: finished in the interrupted run\n")
                 continue
             began, stolen = time.monotonic(), facts.stolen_seconds()
-            with report.suite(name, number, len(suites)):
+            with report.suite(name, number, len(suites)), _awake(options.awake and name != "idle"):
                 importlib.import_module(SUITES[name]).run(options, report)
             seconds = time.monotonic() - began
             share = (facts.stolen_seconds() - stolen) / seconds
@@ -54,6 +57,10 @@ def run(options: Options) -> list[str]:
         report.close()
     _page(path)
     return missed
+
+
+def _awake(wanted: bool) -> AbstractContextManager[object]:
+    return processors_awake() if wanted else nullcontext()
 
 
 def show_results(options: Options) -> list[str]:
@@ -112,6 +119,7 @@ def _open(options: Options, suites: Sequence[str]) -> tuple[Report, Path]:
         peers=None if options.peers is None else list(options.peers),
         settings=list(options.settings),
         compiled=options.compiled,
+        awake=options.awake,
     )
     path = options.json
     if path is None and options.full and (path := results.interrupted(run, suites)) is not None:
@@ -130,6 +138,7 @@ def _introduce(options: Options, report: Report, left_out: dict[str, str]) -> No
     machine = facts.machine(options.directory)
     machine["nodes"] = "loopback, MTU 1500" if places.why_not_wired() else places.Wired.kind
     machine["clusterd"] = "compiled" if options.compiled else "pure Python"
+    machine["idle"] = "processors are kept awake" if options.awake else "processors may sleep"
     for name in PEERS:
         if options.peers is None or name in options.peers:
             reason = subjects.why_missing(name)
