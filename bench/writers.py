@@ -109,8 +109,9 @@ class _Clients(asyncio.Protocol):
         if not self._under_way:
             self._finish(None)
 
-    def connection_lost(self, error: Exception | None) -> None:
-        self._finish(Trouble(f"{self._name} closed a connection"))
+    def connection_lost(self, error: BaseException | None) -> None:
+        interrupted = isinstance(error, KeyboardInterrupt)  # uvloop passes it here if `data_received` was running
+        self._finish(error if interrupted else Trouble(f"{self._name} closed a connection"))
 
     def _put(self, client: int) -> None:
         self._under_way[self._calls.put(client)] = client, time.monotonic_ns()
@@ -120,7 +121,7 @@ class _Clients(asyncio.Protocol):
         if output:
             self._transport.write(output)
 
-    def _finish(self, error: Exception | None) -> None:
+    def _finish(self, error: BaseException | None) -> None:
         if self.done.done():
             return
         if error is None:
