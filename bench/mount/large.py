@@ -38,7 +38,7 @@ _MESSAGES = 10_000  # several large files are written in that time, even on a sl
 _BURST = 8192  # files: twice what the log holds before the database is updated
 _THREADS = 16
 _LISTS = 20
-_SETTLE = 5.0  # seconds until a node has written everything
+_SETTLE = 8.0  # seconds until a node has written everything; it saves the log entry about its start after 6
 _PATIENCE = 120.0  # seconds for a node to receive the whole tree
 
 

@@ -20,7 +20,7 @@ from bench.usage import Usage
 
 CASE, MOUNT, WEB = "3 nodes", "clusterd-mount", "clusterd-web"
 SAME_TOKEN = "3 nodes, token of 3.65 s"
-_SETTLE = 5.0  # seconds before the measurement: path MTU search, checkpoints
+_SETTLE = 8.0  # seconds before the measurement: path MTU search, checkpoints, the log entry about the start
 
 
 class _Measured(NamedTuple):
