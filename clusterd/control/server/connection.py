@@ -25,8 +25,8 @@ from clusterd.control.operation import HandledOperation
 from clusterd.control.operations import LOG_WRITE
 from clusterd.control.requests import Lease, Request
 from clusterd.control.responses.status import SocketCounts
+from clusterd.control.server.client_requests import ClientRequests
 from clusterd.control.server.credentials import Peer, peer_of
-from clusterd.control.server.pending_requests import PendingRequests
 from clusterd.control.server.subscriptions import Subscription
 from clusterd.control.server.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError
@@ -78,7 +78,7 @@ class Connection(asyncio.Protocol):
         self._limits = server.limits
         self._reader = frames.Reader(_SMALL_MESSAGE, _FEW_ITEMS)
         self._contents = Contents(0)
-        self._requests = PendingRequests(server, self)
+        self._requests = ClientRequests(server, self)
         self._subscriptions: dict[int, Subscription] = {}
         self._greeted = False
         self._credential = ""  # the ticket or token of the user for whom the process acts

@@ -29,8 +29,8 @@ class _Running(NamedTuple):
     request: Request
 
 
-class PendingRequests:
-    """The unanswered requests of one connection, by id.
+class ClientRequests:
+    """Tracks the unanswered requests of one connection, by id.
 
     unstarted: those whose task has not run yet.
     """
