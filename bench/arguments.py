@@ -98,7 +98,7 @@ def parse(argv: list[str] | None = None) -> Options:
         help="print this results file instead of measuring",
     )
     add("--compiled", action="store_true", help="measure the compiled version of clusterd, and compile it if necessary")
-    add("--awake", action="store_true", help="keep the processors from sleeping, except in the suite idle (root)")
+    add("--awake", action="store_true", help="keep processors from sleeping, except in the idle suite; needs root")
     add("--peers", metavar="LIST", help=f"any of {','.join(PEERS)}, or none (default: all installed ones)")
     quick_full = {
         name: f"(default: {getattr(_QUICK, name):g}; with --full: {getattr(_FULL, name):g})"

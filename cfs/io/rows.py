@@ -53,7 +53,7 @@ def _insert_together(sql: sqlite3.Connection, verb: str, table: str, values: lis
 
 
 def _insert_in_parts(sql: sqlite3.Connection, verb: str, table: str, row: Columns, data: Content) -> None:
-    """Insert one large row. Without cache spilling, SQLite does not write the placeholder zeros to disk first."""
+    """Insert one large row. Cache spilling is disabled meanwhile, because SQLite would first write zeros to disk."""
     sql.execute("PRAGMA cache_spill = 0")
     try:
         made = sql.execute(f"{verb} INTO {table} VALUES ({'?,' * len(row)} zeroblob(?))", (*row, len(data)))

@@ -23,8 +23,8 @@ from transport.core import Log
 MAX_QUEUED = 32 << 20
 """Bytes of events that wait for a program that does not read them. With more, it is disconnected."""
 POLL = 0.0001 if len(os.sched_getaffinity(0)) > 1 else 0.0  # the program needs a processor meanwhile
-"""Seconds after a response for which a program's next request is awaited without sleeping, if its last one came that
-soon. Programs such as corosync-cmapctl make many calls in a row, and waking the daemon takes longer than answering."""
+"""Seconds for which the daemon polls for the next request after a response, if the last request came that soon.
+Programs such as corosync-cmapctl make many calls in a row, and waking the daemon takes longer than answering."""
 _BYTES = 4096
 _RETRY, _LONGEST_RETRY = 0.001, 0.05
 """Limits in seconds for the pause before the next attempt to write to a full ring. Its reader sends no signal."""
