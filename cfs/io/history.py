@@ -1,12 +1,14 @@
 """Records the changes that this node applies to the tree, so that earlier versions of files can be shown and restored.
 
-The event loop only collects changes. Once a second, a worker thread writes them to cfs/io/history_database.py. The
-store never waits for the history and does not depend on it. If more is overwritten than can be recorded, or if writing
-fails, the history has a gap, which it reports.
+The event loop only collects changes. Once a second, a worker thread writes them to cfs/io/history_database.py. While
+many files are written, the changes wait in cfs/io/history_backlog.py until the writers pause or the history is read.
+The store never waits for the history and does not depend on it. If more is overwritten than can be recorded, or if
+writing fails, the history has a gap, which it reports.
 
     history = History(path, log)
     history.start(loop, replica)      # after the store has been loaded
     history.on_tree_changed(event)
+    history.stop()                    # in the loop
     history.close()                   # blocking; writes the collected changes first
 """
 
@@ -14,6 +16,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
+import shutil
 import sqlite3
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -24,6 +28,7 @@ from typing import TypeVar
 
 from cfs.events import TreeChanged, TreeReplaced
 from cfs.io.background import lower_priority
+from cfs.io.history_backlog import HistoryBacklog, size_of
 from cfs.io.history_database import HistoryBatch, HistoryDatabase, PastChange
 from cfs.tree.entries import Entry
 from cfs.tree.operations import TreeChange
@@ -52,6 +57,9 @@ MAX_OVERWRITTEN = 4 << 20
 """Bytes of overwritten content recorded in one INTERVAL. Removed files are always recorded."""
 MAX_VERSIONS = 2000
 """Overwritten versions recorded in one INTERVAL."""
+BUSY_CHANGES = 100
+"""With more changes than this in one INTERVAL, they wait in the backlog."""
+_CLOSING = 3.0  # seconds for recording the backlog at shutdown; the next start records the rest
 
 
 class History:
@@ -63,10 +71,12 @@ class History:
         self._worker = ThreadPoolExecutor(1, "history")
         self._worker.submit(lambda: None)  # without a job, the executor has no thread
         self._database: HistoryDatabase | None = None
+        self._backlog: HistoryBacklog | None = None
         self._failed = False
         self._batches: list[HistoryBatch] = []
         self._bytes = self._versions = 0  # overwritten since the last write
         self._revision = 0  # of the tree
+        self._written_revision = 0  # the same at the last write
         self._timer: asyncio.TimerHandle | None = None
         self._writing: Future[None] | None = None
 
@@ -77,16 +87,15 @@ class History:
         loaded:   the changes made while the store was loaded. The last ones may not have been recorded before a crash.
         """
         self._loop = loop
-        self._revision = revision or 0
+        self._revision = self._written_revision = revision or 0
         batches = [self._batch_of(event) for event in loaded]
 
         def resume(database: HistoryDatabase) -> None:
-            now = int(time.time())
-            for batch in batches:
-                database.write(batch, now)
+            self._empty_backlog(database)
+            _record(database, batches)
             if revision is not None:
                 database.resume(revision)
-            database.prune(now)
+            database.prune(int(time.time()))
 
         self._run(resume)
 
@@ -118,35 +127,47 @@ class History:
     def on_tree_replaced(self, event: TreeReplaced, revision: int, entries: Mapping[str, Entry]) -> None:
         """Record the difference between the previous tree and the one that has replaced it."""
         self._write_collected()
-        self._revision = revision
+        self._revision = self._written_revision = revision
         now = int(time.time())
-        self._run(lambda database: database.replace_tree(event.revision, event.entries, revision, entries, now))
+
+        def replace(database: HistoryDatabase) -> None:
+            self._empty_backlog(database)
+            database.replace_tree(event.revision, event.entries, revision, entries, now)
+
+        self._run(replace)
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._writing is not None and not self._writing.done():  # a slow disk
-            self._timer = self._loop.call_later(INTERVAL, self._on_timer)
-            return
-        self._write_collected()
+        if self._writing is None or self._writing.done():  # otherwise, the disk is slow
+            busy = self._is_busy()
+            self._write_collected()
+            if not busy:
+                if not self._backlog:
+                    return
+                self._writing = self._run(self._shorten_backlog)
+        self._timer = self._loop.call_later(INTERVAL, self._on_timer)
+
+    def _is_busy(self) -> bool:
+        return self._revision - self._written_revision > BUSY_CHANGES
 
     def _write_collected(self) -> None:
-        if not self._batches:
-            return
+        busy, self._written_revision = self._is_busy(), self._revision
         batches, self._batches = self._batches, []
         self._bytes = self._versions = 0
+        if batches:
+            self._writing = self._run(partial(self._write, batches, busy))
 
-        def write(database: HistoryDatabase) -> None:
-            now = int(time.time())
-            for batch in batches:
-                database.write(batch, now)
-
-        self._writing = self._run(write)
-
-    def close(self) -> None:
-        """Write the collected changes. Blocks."""
+    def stop(self) -> None:
+        """Stop the timer. The event loop must call this if another thread is going to call `close`."""
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
+
+    def close(self) -> None:
+        """Write the collected changes, and record the backlog, which an older version would ignore. Blocks."""
+        self.stop()
         self._write_collected()
+        self._run(partial(self._empty_backlog, seconds=_CLOSING))
         self._worker.submit(self._close_database)
         self._worker.shutdown()
 
@@ -167,6 +188,7 @@ class History:
         revision = self._revision
 
         def read_at_revision(database: HistoryDatabase) -> _T:
+            self._empty_backlog(database)
             database.latest = revision
             return read(database)
 
@@ -176,6 +198,40 @@ class History:
             raise Refused(f"cannot read the history of the tree: {error}") from None
 
     # --- the worker thread ---------------------------------------------------------------------------------------
+
+    def _write(self, batches: list[HistoryBatch], busy: bool, database: HistoryDatabase) -> None:
+        """Add changes to the backlog if the tree is busy or earlier ones wait there. Otherwise, record them."""
+        backlog = self._open_backlog()
+        if busy or backlog:
+            size = size_of(batches)
+            while backlog and size > backlog.room():
+                self._record_oldest(database)
+            if size <= backlog.room():
+                backlog.add(batches)
+                return
+        _record(database, batches)
+
+    def _shorten_backlog(self, database: HistoryDatabase) -> None:
+        """Record waiting changes for about half of INTERVAL."""
+        end = time.monotonic() + INTERVAL / 2
+        while self._open_backlog() and time.monotonic() < end:
+            self._record_oldest(database)
+
+    def _empty_backlog(self, database: HistoryDatabase, seconds: float = math.inf) -> None:
+        """Record the waiting changes without rests, because a reader or the shutdown may be waiting."""
+        end = time.monotonic() + seconds
+        while self._open_backlog() and time.monotonic() < end:
+            self._record_oldest(database, rests=False)
+
+    def _record_oldest(self, database: HistoryDatabase, rests: bool = True) -> None:
+        backlog = self._open_backlog()
+        _record(database, backlog.oldest(), rests)
+        backlog.remove_oldest()
+
+    def _open_backlog(self) -> HistoryBacklog:
+        if self._backlog is None:
+            self._backlog = HistoryBacklog(_backlog_of(self._path))
+        return self._backlog
 
     def _run(self, write: Callable[[HistoryDatabase], None]) -> Future[None]:
         return self._worker.submit(partial(self._try, write))
@@ -196,11 +252,15 @@ class History:
         """Use the database, and open it if necessary. Delete it if it is damaged or has an unknown format."""
         try:
             if self._database is None:
+                if not self._path.exists():  # an operator may have deleted it
+                    _remove_backlog(self._path)
                 self._database = HistoryDatabase(self._path)
             with lower_priority():
                 return action(self._database)
         except _ERRORS as error:
             self._close_database()
+            self._backlog = None
+            _remove_backlog(self._path)  # it could fill the disk, or outlast a failed change of the revisions
             code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)  # Python itself reports invalid UTF-8
             if not isinstance(error, OSError) and code & 0xFF not in _DISK_ERRORS:
                 remove_history(self._path)
@@ -217,7 +277,23 @@ def _moves_of(event: TreeChanged) -> list[TreeChange]:
     return [change for change in event.changes if change.op in ("mv", "rm")]
 
 
+def _record(database: HistoryDatabase, batches: Sequence[HistoryBatch], rests: bool = True) -> None:
+    now = int(time.time())
+    for batch in batches:
+        database.write(batch, now, rests)
+
+
+def _backlog_of(path: Path) -> Path:
+    return path.with_name(f"{path.name}-backlog")
+
+
+def _remove_backlog(path: Path) -> None:
+    with contextlib.suppress(FileNotFoundError):
+        shutil.rmtree(_backlog_of(path))
+
+
 def remove_history(path: Path) -> None:
-    """Delete a history and SQLite's files beside it."""
+    """Delete a history, its backlog and SQLite's files beside it."""
+    _remove_backlog(path)
     for suffix in ("", "-wal", "-shm"):
         path.with_name(path.name + suffix).unlink(missing_ok=True)

@@ -38,7 +38,7 @@ PAGE_BYTES = 8 << 20
 PAGE_ENTRIES = 1000
 _COMMIT_BYTES = 4 << 20  # written or deleted in one transaction, which limits the write-ahead log
 _COMMIT_VERSIONS = 2000  # written in one transaction, and freed at once
-_REST = 3.0  # see `paced`; all nodes record the same changes at the same time
+REST = 3.0  # see `paced`; all nodes record the same changes at the same time
 _RESTING_COMMITS = 2  # a larger batch is written without rests, because readers and the shutdown wait for it
 _LAST = 2**63 - 1
 _SORTED = 1000  # entries sorted at once, which blocks all other threads
@@ -141,10 +141,11 @@ class HistoryDatabase:
 
     # --- recording -----------------------------------------------------------------------------------------------
 
-    def write(self, batch: HistoryBatch, now: int) -> None:
+    def write(self, batch: HistoryBatch, now: int, rests: bool = True) -> None:
         """Record consecutive changes. Those that were recorded before are ignored.
 
-        now: Unix time in seconds, for deleting old versions.
+        now:   Unix time in seconds, for deleting old versions.
+        rests: leave most of the time to other programs, unless the batch is large.
         """
         if batch.last <= self.revision:
             return
@@ -152,7 +153,7 @@ class HistoryDatabase:
         moves = [move for move in batch.moves if move.revision > before]
         size = sum(entry.size for _, entry in paced(batch.replaced))
         commits = max(size / _COMMIT_BYTES, len(batch.replaced) / _COMMIT_VERSIONS)
-        rest = _REST if commits <= _RESTING_COMMITS else 0.0
+        rest = REST if rests and commits <= _RESTING_COMMITS else 0.0
         self._write_versions((one for one in batch.replaced if one[0] > before), now, rest)
         with self._sql:
             self._sql.execute("BEGIN")

@@ -370,9 +370,10 @@ class Daemon:
         if self._forks is not None:
             self._forks.close()
         await asyncio.to_thread(self._store.close)
-        await asyncio.to_thread(self.history.close)
         await asyncio.to_thread(self._cluster_log.close)
         await asyncio.to_thread(self._writer.close)
+        self.history.stop()
+        await asyncio.to_thread(self.history.close)  # last, because it takes seconds after a burst of writes
         self._notify.close()
 
     # -- events of the node ----------------------------------------------------------------------------------
