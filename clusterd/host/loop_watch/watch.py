@@ -42,6 +42,7 @@ LIMIT = 0.002
 _FRESH = 0.001  # seconds for which a running timer also serves the next callbacks
 _SOON = 0.0001  # a timer that expires early by less than this is on time
 _ROW = 16  # after this many callbacks with less than _FRESH between them, the timer keeps running
+_PAUSE_COST = 4  # a longer pause counts as this many callbacks fewer, because the running timer may wake the loop
 _MAX_STACKS = 16  # per callback; the interval grows by half each time, so these cover 0.9 s
 _SHOWN = 8  # number of functions reported in the status
 
@@ -110,7 +111,7 @@ class LoopWatch:
         if self._began or not self._watching:  # a nested call is part of the outer one
             return callback(*arguments)
         began = self._clock()
-        self._row = self._row + 1 if began - self._ended < _FRESH else 0
+        self._row = min(self._row + 1, 2 * _ROW) if began - self._ended < _FRESH else max(0, self._row - _PAUSE_COST)
         self._since += 1
         if began >= self._fresh_until:
             self._set_timer(LIMIT)

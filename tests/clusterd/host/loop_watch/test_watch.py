@@ -239,3 +239,12 @@ def test_a_late_timer_without_a_processor_is_blamed_on_no_function(world: World)
     world.watch.run(world.watch.on_late_timer, 0.008)
     facts = world.facts()
     assert (facts["late"], facts["held"], facts["not_run"]) == (1, 0, 1)
+
+
+def test_a_busy_loop_keeps_its_timer_across_rare_pauses(world: World) -> None:
+    """A daemon under load often waits a millisecond for the disk or the token."""
+    for number in range(1000):
+        if number % 10 == 0:
+            world.now += 0.0011
+        world.watch.run(lambda: world.computes(0.0001))
+    assert world.settings < 400
