@@ -222,9 +222,9 @@ class Endpoint:
         self.links.set_link_disabled(link, reason, now)
         self._pump(now)
 
-    def submit(self, payload: bytes, safe: bool = False) -> None:
+    def submit(self, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
         """Multicast a message to all members, this node included. Raises QueueFull, TooLarge or Refused."""
-        self.srp.submit(payload, safe)
+        self.srp.submit(payload, safe, tail)
         self._idle = False
 
     def order_waiting(self, now: float) -> None:

@@ -13,6 +13,7 @@ class Delivery:
 
     transitional: True if delivered after the transitional configuration of its ring. Only the transitional members are
                   certain to have received the message too.
+    tail:         the rest of the message, after `payload`. Only a sender that has submitted a tail may receive one.
     """
 
     sender: NodeId
@@ -21,6 +22,7 @@ class Delivery:
     seq: int
     transitional: bool = False
     safe: bool = False
+    tail: bytes | memoryview = b""
 
 
 @dataclass(frozen=True, slots=True)

@@ -154,8 +154,11 @@ class Groups(Service):
         """Handle a message on the process group channel at its place in the total order."""
         self.receive_from(sender, payload, 0)
 
-    def receive_from(self, sender: NodeId, data: bytes, offset: int) -> None:
-        """Like `receive`, for the message that begins at `offset`. This saves a copy of it."""
+    def receive_from(self, sender: NodeId, data: bytes, offset: int, tail: bytes | memoryview = b"") -> None:
+        """Like `receive`, for the message that begins at `offset`. This saves a copy of it.
+
+        tail: the body of this node's own message, if `data` ends before it (see `Delivery`).
+        """
         if self._stayed is not None and sender not in self._stayed:
             return  # the sender is new here, and none of its processes are members until the barrier passes
         try:
@@ -167,7 +170,7 @@ class Groups(Service):
         present = self._groups.get(group, ())
         if kind >= _MESSAGE:
             if group in self._groups_here and member in present:
-                self.events.append(GroupMessage(group, member, body, kind == _FRAGMENT))
+                self.events.append(GroupMessage(group, member, tail or body, kind == _FRAGMENT))
         elif kind == _JOIN:
             if member in present:
                 return

@@ -111,7 +111,7 @@ class SyncBarrier:
 
     def hold(self, delivery: Delivery) -> None:
         """Hold a message from another channel until the barrier passes, unless its sender exceeds HELD_BYTES."""
-        size = self._held_bytes.get(delivery.sender, 0) + len(delivery.payload) + HELD_COST
+        size = self._held_bytes.get(delivery.sender, 0) + len(delivery.payload) + len(delivery.tail) + HELD_COST
         if size > HELD_BYTES:
             self.dropped += 1
             return

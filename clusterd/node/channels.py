@@ -6,6 +6,7 @@ from collections import deque
 
 from transport.endpoint import Endpoint
 from transport.errors import QueueFull, Refused
+from transport.totem.packing import CHUNK_MAX
 
 SYNC, QUORUM, STORE, GROUPS, CONFIG, STATUS = 1, 2, 3, 4, 5, 6
 """Channel numbers. The first byte of every message on the ring is its channel. Nodes ignore unknown channels."""
@@ -20,12 +21,15 @@ class Outbox:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
-        self.waiting: deque[tuple[bytes, bool]] = deque()
-        """Messages that the ring had no room for, with their `safe` flags."""
+        self.waiting: deque[tuple[bytes, bool, bytes | memoryview]] = deque()
+        """Messages that the ring had no room for, with their `safe` flags and tails."""
 
     def send(self, channel: int, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
         """Queue a message, and submit it if the ring has room. safe, tail: see `Multicast`."""
-        self.waiting.append((b"".join((bytes((channel,)), payload, tail)), safe))
+        if channel == GROUPS and len(tail) > CHUNK_MAX:  # no other service accepts a delivery with a tail
+            self.waiting.append((bytes((channel,)) + payload, safe, tail))
+        else:
+            self.waiting.append((b"".join((bytes((channel,)), payload, tail)), safe, b""))
         self.retry()
 
     def retry(self) -> bool:
@@ -33,7 +37,8 @@ class Outbox:
         moved = False
         while self.waiting:
             try:
-                self._endpoint.submit(*self.waiting[0])
+                payload, safe, tail = self.waiting[0]
+                self._endpoint.submit(payload, safe, tail)
             except QueueFull:
                 break
             except Refused:  # this node is leaving: the messages no longer matter

@@ -377,7 +377,7 @@ class Router:
         payload = delivery.payload
         channel = payload[0]
         if channel == GROUPS:
-            self.groups.receive_from(delivery.sender, payload, 1)
+            self.groups.receive_from(delivery.sender, payload, 1, delivery.tail)
             if self._awaited and delivery.sender == self.me:
                 self._awaited, self._awaited_delivered = False, True
         else:

@@ -47,9 +47,9 @@ def tap(node: Node, me: NodeId, process: Process, clock: Clock, trace: Trace) ->
             trace.line(clock.now, me, f"{kind} configuration {event.ring_id} {list(event.members)}")
         return event
 
-    def tapped_submit(payload: bytes, safe: bool = False) -> None:
+    def tapped_submit(payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
         mark = head + len(ring.sent).to_bytes(4, "big")
-        submit(payload + mark, safe)
+        submit(payload + bytes(tail) + mark, safe)
         ring.sent.append((len(ring.events), mark, safe))
         process.sent_at.append(clock.now)
 
@@ -82,9 +82,9 @@ def tap_restored(node: Node, process: Process, waits: frozenset[bytes], history:
             event.payload = event.payload[:-MARK]
         return event
 
-    def tapped_submit(payload: bytes, safe: bool = False) -> None:
+    def tapped_submit(payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
         mark = head + len(ring.sent).to_bytes(4, "big")
-        submit(payload + mark, safe)
+        submit(payload + bytes(tail) + mark, safe)
         ring.sent.append((0, mark, safe))
 
     next_event = replace_method(endpoint, "next_event", tapped_event)

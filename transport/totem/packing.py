@@ -18,7 +18,7 @@ from transport.ids import NodeId
 from transport.totem.messages import CONTINUES, CUT, SAFE
 
 _LENGTH = struct.Struct("!H")
-_CHUNK_MAX = 0xFFFF
+CHUNK_MAX = 0xFFFF  # bytes; a longer message is always split
 _ITEM_COST = 64  # bytes added for each queued message, so that the number of empty ones is limited too
 # The largest message that a receiver reassembles. It is not a setting: members with different limits would deliver
 # different messages.
@@ -29,14 +29,18 @@ _PIECE_COST = 48
 _LEAST_PIECE = 96  # bytes that must be left in a frame for a split message to start there
 _LEAST_VIEW = 4096  # bytes from which a view is cheaper than a copy
 
+Submitted = tuple[bytes, bytes | memoryview]
+"""A message in the two parts in which it was submitted: payload and tail."""
+
 
 class Backlog:
     """A queue of the submitted messages that have not been multicast yet."""
 
-    __slots__ = ("_limit", "_max_message", "_offset", "_queue", "waiting")
+    __slots__ = ("_completed", "_limit", "_max_message", "_offset", "_queue", "waiting")
 
     def __init__(self, limit: int, max_message: int) -> None:
-        self._queue: deque[tuple[bytes, bool]] = deque()
+        self._queue: deque[tuple[bytes, bool, bytes | memoryview]] = deque()
+        self._completed: Submitted | None = None
         self._offset = 0  # bytes of the first message already multicast on this ring
         self.waiting = 0
         self.configure(limit, max_message)
@@ -45,14 +49,17 @@ class Backlog:
         self._limit = limit
         self._max_message = min(max_message, MESSAGE_CEILING)
 
-    def push(self, payload: bytes, safe: bool) -> None:
-        """Queue a message. Raises TooLarge if it exceeds max_message, and QueueFull if the queue has no room for it."""
-        size = len(payload)
+    def push(self, payload: bytes, safe: bool, tail: bytes | memoryview = b"") -> None:
+        """Queue a message. Raises TooLarge if it exceeds max_message, and QueueFull if the queue has no room for it.
+
+        tail: the rest of the message, after `payload`.
+        """
+        size = len(payload) + len(tail)
         if size > self._max_message:
             raise TooLarge(f"message too large: {size} bytes (maximum {self._max_message})")
         if self._queue and self.waiting + size + _ITEM_COST > self._limit:
             raise QueueFull(f"send queue full: {self.waiting} bytes are waiting (maximum {self._limit})")
-        self._queue.append((payload, safe))
+        self._queue.append((payload, safe, tail))
         self.waiting += size + _ITEM_COST
 
     def __len__(self) -> int:
@@ -71,31 +78,48 @@ class Backlog:
         safe = queue[0][1]
         flags = (SAFE if safe else 0) | (CONTINUES if self._offset else 0)
         while queue and room > _LENGTH.size:
-            payload, is_safe = queue[0]
+            payload, is_safe, tail = queue[0]
             if is_safe != safe:
                 break
-            left = len(payload) - self._offset
-            if left + 2 <= room and left <= _CHUNK_MAX:
+            size = len(payload) + len(tail)
+            left = size - self._offset
+            if left + 2 <= room and left <= CHUNK_MAX:
                 parts.append(_LENGTH.pack(left))
-                parts.append(payload[self._offset :] if self._offset else payload)
+                if left == size == len(payload):
+                    parts.append(payload)
+                else:
+                    parts += _slice(payload, tail, self._offset, size)
+                if self._offset:
+                    self._completed = payload, tail
                 room -= left + 2
                 queue.popleft()
                 self._offset = 0
-                self.waiting -= len(payload) + _ITEM_COST
+                self.waiting -= size + _ITEM_COST
                 continue
             if parts and (room < _LEAST_PIECE or (4 * room < full and left + 2 <= full)):
                 break  # splitting a message to fill a small remainder costs more than it saves
-            piece = min(room - 2, _CHUNK_MAX)
+            piece = min(room - 2, CHUNK_MAX)
             parts.append(_LENGTH.pack(piece))
-            parts.append(memoryview(payload)[self._offset : self._offset + piece])
+            parts += _slice(payload, tail, self._offset, self._offset + piece)
             self._offset += piece
             flags |= CUT
             break
         return flags, parts
 
+    def take_completed(self) -> Submitted | None:
+        """Return the split message whose last piece begins the latest body, or None. Each is returned once."""
+        completed, self._completed = self._completed, None
+        return completed
+
     def rewind(self) -> None:
         """Rewind a partly sent message to its start, because the ring has ended."""
         self._offset = 0
+
+
+def _slice(payload: bytes, tail: bytes | memoryview, start: int, stop: int) -> list[bytes | memoryview]:
+    """Return a range of a message's bytes, without copying them."""
+    border = len(payload)
+    return [memoryview(payload)[start:stop], memoryview(tail)[max(0, start - border) : max(0, stop - border)]]
 
 
 class Unpacker:
@@ -108,10 +132,11 @@ class Unpacker:
         self._sizes: dict[NodeId, int] = {}
         self.malformed = 0
 
-    def unpack(self, sender: NodeId, flags: int, frame: bytes, start: int) -> list[bytes]:
+    def unpack(self, sender: NodeId, flags: int, frame: bytes, start: int, joined: bytes | None = None) -> list[bytes]:
         """Return the messages that this multicast completes, in order.
 
-        start: the offset of the body in the frame.
+        start:  the offset of the body in the frame.
+        joined: returned instead of the split message that ends here, so that its sender need not join the pieces.
 
         If the body is malformed, the messages before the damage are still returned, and the error is counted. Every
         member has the same bytes, so every member gets the same messages.
@@ -144,7 +169,7 @@ class Unpacker:
                     elif goes_on:
                         self._partial[sender] = held
                     else:
-                        messages.append(b"".join(held))
+                        messages.append(b"".join(held) if joined is None else joined)
                     continue
             if goes_on:
                 self._partial[sender] = [_part(frame, begin, stop)]

@@ -224,8 +224,11 @@ def _deliver(ctx: RingContext, installed: Installed, seq: int, frame: bytes, tra
     ring_id = installed.ring_id
     safe = bool(flags & SAFE)
     before = installed.unpacker.malformed
-    for payload in installed.unpacker.unpack(sender, flags, frame, MCAST_HEAD):
-        ctx.events.append(Delivery(sender, payload, ring_id, seq, transitional, safe))
+    submitted = installed.ring.submitted
+    joined, tail = submitted.pop(seq) if submitted and seq in submitted else (None, b"")
+    for payload in installed.unpacker.unpack(sender, flags, frame, MCAST_HEAD, joined):
+        rest, tail = tail if payload is joined else b"", b""
+        ctx.events.append(Delivery(sender, payload, ring_id, seq, transitional, safe, rest))
         ctx.stats.delivered += 1
     ctx.stats.partial_dropped += installed.unpacker.malformed - before
 

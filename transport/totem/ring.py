@@ -22,6 +22,7 @@ from transport.ids import NodeId, RingId
 from transport.totem import flow
 from transport.totem.claims import claims_head
 from transport.totem.messages import (
+    CONTINUES,
     MCAST_HEAD,
     REST_TURN,
     REST_UNIT,
@@ -32,6 +33,7 @@ from transport.totem.messages import (
     pack_mcast,
     pack_ring,
 )
+from transport.totem.packing import Backlog, Submitted
 from transport.totem.stats import Send, Stats
 from transport.totem.window import LIMIT_LEAST, LIMIT_WINDOWS, SPAN, Window
 
@@ -106,6 +108,7 @@ class Ring:
         "safe_seq",
         "seq",
         "stable",
+        "submitted",
         "successor",
         "token_seq",
         "visit_bytes",
@@ -150,6 +153,7 @@ class Ring:
         self.arrived: Token | None = None  # waiting until all other received frames have been processed
         self.held: Token | None = None
         self.fresh: list[bytes] = []  # numbered in this visit but not yet sent
+        self.submitted: dict[int, Submitted] = {}  # seq -> own split message that ends there, until its delivery
         self.visit_bytes = 0
         self.lost_at = now + config.token
         self.resend_at: float | None = None
@@ -439,6 +443,8 @@ class Ring:
             frame = pack_mcast(self.wire_id, seq, self.me, item[0], *item[1])
             window.add(seq, frame)
             fresh.append(frame)
+            if item[0] & CONTINUES and isinstance(source, Backlog) and (whole := source.take_completed()) is not None:
+                self.submitted[seq] = whole
             if frame[1] & SAFE:
                 self.safe_seq = seq
             limit -= len(frame)

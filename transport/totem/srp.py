@@ -162,15 +162,17 @@ class Srp:
         self._on_input()
         self._membership.start(now)
 
-    def submit(self, payload: bytes, safe: bool = False) -> int:
+    def submit(self, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> int:
         """Queue a message and return the number of waiting bytes.
 
         The message is ordered at the token's next visit, or at the next poll if the token rests here. Raises QueueFull,
         TooLarge or, after leave(), Refused. In these cases, the message is not queued.
+
+        tail: the rest of the message, after `payload`. It must not change until the message has been delivered.
         """
         if self._leaving:
             raise Refused("this node is leaving the cluster")
-        self._ctx.backlog.push(payload, safe)
+        self._ctx.backlog.push(payload, safe, tail)
         self._on_input()
         return self._ctx.backlog.waiting
 

@@ -130,8 +130,8 @@ def test_a_single_node_delivers_replies_to_replies_in_one_turn() -> None:
     answers = iter(range(5))
     receive = node.groups.receive_from
 
-    def receive_and_answer(sender: int, data: bytes, offset: int) -> None:
-        receive(sender, data, offset)
+    def receive_and_answer(sender: int, data: bytes, offset: int, tail: bytes | memoryview) -> None:
+        receive(sender, data, offset, tail)
         if (number := next(answers, None)) is not None:
             node.groups.multicast(GROUP, 1, b"%d" % number)
 

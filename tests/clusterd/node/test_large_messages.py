@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections import Counter
 from dataclasses import replace
 
@@ -80,3 +81,22 @@ def test_spoiled_trains_cannot_stop_messages(victims: tuple[int, ...]) -> None:
     cluster.spoiled.clear()
     cluster.run(FRAGMENTS_AFTER_LOSS)
     assert cluster.send() > 0
+
+
+@pytest.mark.parametrize("lost", [(), (3,)], ids=["on one ring", "while the ring changes"])
+def test_a_sender_receives_its_large_messages_without_a_copy(lost: tuple[int, ...]) -> None:
+    """Their places among the small messages are the same as on the other nodes."""
+    cluster = WatchedCluster()
+    sent = [random.Random(size).randbytes(size) for size in (200_000, 10, 65_535, 65_536, 0, 900_000, 70_000, 20)]
+    node = cluster.hosts[1].node
+    for message in sent:
+        node.groups.multicast(b"g", 1, message)
+    for number in lost:
+        cluster.kill(number)
+    cluster.run_action(1, lambda: node.send_group_messages(False, cluster.now))
+    cluster.run(3.0)
+    own, other = ([one.payload for one in cluster.hosts[n].events if isinstance(one, GroupMessage)] for n in (1, 2))
+    assert [bytes(payload) for payload in own] == [bytes(payload) for payload in other] == sent
+    assert [got is message for got, message in zip(own, sent, strict=True) if len(message) > 65_535] == [True] * 4
+    installed = node.endpoint.srp._membership.installed
+    assert installed is not None and not installed.ring.submitted

@@ -129,10 +129,13 @@ def test_any_messages_are_restored_unchanged() -> None:
         backlog, unpacker = Backlog(1 << 30, 1 << 20), Unpacker()
         sent = [rng.randbytes(rng.choice([0, 1, 30, 200, 1500, 70000])) for _ in range(rng.randint(1, 12))]
         for message in sent:
-            backlog.push(message, rng.random() < 0.3)
-        got = []
+            border = rng.choice([len(message), rng.randint(0, len(message))])
+            backlog.push(message[:border], rng.random() < 0.3, memoryview(message)[border:])
+        got: list[bytes] = []
         while (item := next_body(backlog, room := rng.choice([10, 60, 1300, 66000]))) is not None:
             assert len(item[1]) <= room
+            if (completed := backlog.take_completed()) is not None:
+                assert b"".join(completed) == sent[len(got)]
             got += unpacker.unpack(7, item[0], item[1], 0)
         assert got == sent
 
