@@ -195,15 +195,16 @@ class LocalFiles:
         name, group = node.active_config.config.name_of(node.me), self._context.host.group
         return mark_of(replica.state, name, node.me, self._history(), refusal, group)
 
-    def step(self, known: Mapping[str, Any] | None) -> Step:
+    def step(self, known: Mapping[str, Any] | None, mark: Mark) -> Step:
         """Return the step that updates a client's copy to the current tree.
 
         known: the copy's last mark. If it is None or from another history, the step contains the whole tree.
+        mark:  the current tree's.
         """
         state = self._node.replica.state
         if state.limits.level < FILES_LEVEL:  # mounted file systems keep copies and need all features of the store
             self._driver.call_core(self._node.request_level)
-        return step(state, known, self.mark())
+        return step(state, known, mark)
 
     async def cat(self, path: str, linearizable: bool) -> FileData:
         """Return a file.

@@ -244,6 +244,10 @@ class NodeHandlers:
         """Call `wake` after changes to the visible tree. One call may cover several changes."""
         return _subscribe(self._store_watchers, wake)
 
+    def after_events(self, callback: Callable[[], None]) -> None:
+        """See Driver.after_events."""
+        self._context.driver.after_events(callback)
+
     def watch_log(self, push: Callable[[LogEntry], None]) -> Cancel:
         """Push each new cluster log entry."""
         return _subscribe(self.local.watchers, push)

@@ -43,27 +43,33 @@ class TreeStream(Subscription):
         self._step: Iterator[Mapping[str, Any]] = iter(())
         self._open = True
         self._scheduled = False
-        self._cancel = node.watch_store(self._schedule)
+        self._cancel = node.watch_store(self._on_store_change)
 
-    def _schedule(self) -> None:
+    def _on_store_change(self) -> None:
         if self._open and not self._scheduled:
             self._scheduled = True
-            asyncio.get_running_loop().call_soon(self.flush)
+            self._node.after_events(self._flush_after_events)
+
+    def _flush_after_events(self) -> None:
+        try:
+            self.flush()
+        except Exception as error:  # otherwise, another client's request would fail, and this copy would stay stale
+            asyncio.get_running_loop().call_soon(_raise, error)
 
     def flush(self) -> None:
-        self._scheduled = False
+        self._scheduled = True  # preparing a step may call the node, whose events must not start another one
         size = 0
         messages: list[Mapping[str, Any]] = []  # sent together, so that a small step wakes the client once
-        while self._open and self._client.writable:
-            if size >= PIECE:
-                self._schedule()
-                break
+        while self._open and self._client.writable and size < PIECE:
             event = next(self._step, None)
             if event is not None:
                 messages.append({"sub": self._ident, "event": event})
                 size += _size(event)
             elif not self._start_step():
                 break
+        self._scheduled = self._open and self._client.writable and size >= PIECE
+        if self._scheduled:
+            asyncio.get_running_loop().call_soon(self.flush)
         if messages:
             self._client.send(*messages)
 
@@ -85,7 +91,7 @@ class TreeStream(Subscription):
             return True
         if mark == self._sent_mark:
             return False
-        self._step = events(self._node.files.step(self._known), mark)
+        self._step = events(self._node.files.step(self._known, mark), mark)
         self._known = self._sent_mark = mark
         return True
 
@@ -99,6 +105,10 @@ class TreeStream(Subscription):
             self._open = False
             self._step = iter(())
             self._cancel()
+
+
+def _raise(error: Exception) -> None:
+    raise error
 
 
 def _size(event: Mapping[str, Any]) -> int:

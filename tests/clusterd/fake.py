@@ -289,6 +289,9 @@ class FakeBackend(FakeFiles):
     def past_events(self) -> Any:
         return {"events": list(self.latest_events)}
 
+    def after_events(self, callback: Callable[[], None]) -> None:
+        asyncio.get_running_loop().call_soon(callback)
+
     def watch_store(self, wake: Callable[[], None]) -> Callable[[], None]:
         return _listen(self.store_watchers, wake)
 

@@ -162,7 +162,7 @@ class FakeFiles:
             "limits": limits,
         }
 
-    def step(self, known: Any) -> Any:
+    def step(self, known: Any, mark: Any) -> Any:
         """Return the whole tree every time."""
         kinds = {"dir": DIRECTORY, "file": FILE}
         entries = [

@@ -48,7 +48,11 @@ class TreeClient:
         mark = {"node": "n1", "revision": self.state.revision, "history": self.history, "digest": "", "reason": ""}
         return {**mark, "writable": self.store_current}
 
-    def step(self, known: Mapping[str, Any] | None) -> Step:
+    def after_events(self, callback: Callable[[], None]) -> None:
+        callback()
+
+    def step(self, known: Mapping[str, Any] | None, mark: Mapping[str, Any]) -> Step:
+        self.wake()  # as if a request for a higher level had changed the store's status
         if known is None or known["history"] != self.history:
             return whole(self.state)
         return since(self.state, known["revision"])
