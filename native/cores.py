@@ -25,10 +25,20 @@ LEFT_OUT = (
     "transport/io/files.py",
     "transport/io/fork.py",
     "transport/io/sockopts.py",
+    "transport/io/waiters.py",  # see WRITE_PATH
     "quorum/options.py",  # the simulator needs its annotations, and a compiled `Mapping[int, int]` is only Mapping
 )
-STORE_WORKER = ("cfs/io/logfile.py", "cfs/io/store.py")
-"""Shells that the product compiles too, because each write waits for them on two nodes."""
+WRITE_PATH = (
+    "cfs/io/logfile.py",
+    "cfs/io/store.py",
+    "clusterd/control/server/connection.py",
+    "clusterd/control/server/later_answer.py",
+    "clusterd/control/server/time_budget.py",
+    "clusterd/control/tree_steps.py",
+    "clusterd/handlers/tree_stream.py",
+)
+"""Shells that the product compiles too, because each write waits for them. None may await anything while it handles an
+exception: compiled code forgets that exception, and crashes if it raises it again."""
 
 
 def select_sources(names: Iterable[str], wanted: Iterable[str], but: Iterable[str]) -> list[str]:

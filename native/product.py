@@ -28,7 +28,7 @@ COPIES = CompiledCopies(ROOT / ".native", lambda: source_key(ROOT, (*sources(), 
 
 def compiled() -> list[str]:
     """Return the sources that are compiled."""
-    return [*cores.select_sources(sources(), cores.CORES, cores.LEFT_OUT), *cores.STORE_WORKER]
+    return [*cores.select_sources(sources(), cores.CORES, cores.LEFT_OUT), *cores.WRITE_PATH]
 
 
 def link_data(folder: Path) -> None:

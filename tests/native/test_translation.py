@@ -50,3 +50,18 @@ def test_no_compiled_source_creates_slice_objects() -> None:
     """Compiled code expects a number as the index of bytes: data[PART] fails if PART is slice(8, 16)."""
     trees = {name: ast.parse((ROOT / name).read_text()) for name in product.compiled()}
     assert [name for name, tree in trees.items() if any(map(creates_slice, ast.walk(tree)))] == []
+
+
+def test_compiled_code_is_not_suspended_while_it_handles_an_exception() -> None:
+    """It would forget the exception. A cancelled upload that waited for its chunks then crashed the daemon."""
+    found = set()
+    for name in product.compiled():
+        for node in ast.walk(ast.parse((ROOT / name).read_text())):
+            if isinstance(node, ast.AsyncWith):
+                found.add(f"{name}:{node.lineno}")
+            elif isinstance(node, ast.Try):
+                inside = (each for part in (*node.handlers, *node.finalbody) for each in ast.walk(part))
+                found |= {
+                    f"{name}:{one.lineno}" for one in inside if isinstance(one, ast.Await | ast.Yield | ast.YieldFrom)
+                }
+    assert found == set()
