@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Iterator
 
@@ -23,6 +24,11 @@ def start_server(host: NamespaceHost) -> None:
     host.run_line("sed -i 's,^root:.*,root:x:0:0:root:/var/lib/home:/bin/bash,' /etc/passwd")
     host.run_line("mkdir -p /var/lib/home /run/sshd && rm -f /etc/ssh/ssh_host_* && ssh-keygen -A && /usr/sbin/sshd")
     host.run_line("echo '10.100.0.1 hp1\n10.100.0.2 hp2' >> /etc/hosts")
+
+
+def has_name(keys: str, name: str) -> bool:
+    """Return True if a list of keys names a host. The same letters may also occur inside a key."""
+    return name in re.split(r"[\s,@]", keys)
 
 
 def join(host: NamespaceHost, member: NamespaceHost) -> None:
@@ -94,8 +100,8 @@ def test_r101_a_reinstalled_host_returns_with_new_keys(pair: list[NamespaceHost]
     lists = "cat /etc/pve/priv/authorized_keys /etc/pve/priv/known_hosts"
     one.run(*BATCH, "-o", "GlobalKnownHostsFile=none", "-o", "StrictHostKeyChecking=accept-new", "hp2", "true")
     two.ctl("leave", "--yes")
-    wait(lambda: "hp2" not in one.run_line(lists).stdout)
-    assert "hp1" not in two.run_line(lists).stdout
+    wait(lambda: not has_name(one.run_line(lists).stdout, "hp2"))
+    assert not has_name(two.run_line(lists).stdout, "hp1")
     assert (reached(two, "hp1"), reached(one, "hp2")) == ("", "")
     two.run_line("rm -r ~root/.ssh /etc/ssh/ssh_host_* && ssh-keygen -A && kill -HUP $(cat /run/sshd.pid)")
     join(two, one)
