@@ -86,7 +86,7 @@ def parse(argv: list[str] | None = None) -> Options:
     add(
         "--full",
         action="store_true",
-        help="run the full benchmark for publication (up to 90 minutes), or resume an interrupted run",
+        help="run the full benchmark for publication (up to two hours), or resume an interrupted run",
     )
     add("--budget", action="store_true", help="exit with status 1 if a result misses its budget, and print which one")
     add("--compare", type=Path, metavar="OLD", help="compare with this results file, and separate changes from noise")

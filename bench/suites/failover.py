@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, ExitStack
 from bench import contest
 from bench.arguments import Options
 from bench.cluster import DIE_WITH_US
+from bench.clusterd import Clusterd
 from bench.contest import Figures
 from bench.place import Trouble
 from bench.report import Report
@@ -125,6 +126,10 @@ class _Trial:
         contest.retry(self._report, case, attempt)
 
     def _strike(self, case: str, strike: Callable[[Ring, int], None], turns: range) -> None:
+        if isinstance(self._ours, Clusterd) and len(turns) > len(self._ours.ids):
+            with self._ours.cluster.stopped():  # otherwise, the hold-downs of failing nodes would grow to a minute
+                pass
+            self._ours.whole()
         lanes: dict[str, list[Ring]] = {}
         for ring in self._rings:
             if ring is not self._ours:
