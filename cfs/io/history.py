@@ -76,7 +76,7 @@ class History:
         self._batches: list[HistoryBatch] = []
         self._bytes = self._versions = 0  # overwritten since the last write
         self._revision = 0  # of the tree
-        self._written_revision = 0  # the same at the last write
+        self._written_revision = 0  # the tree's revision at the last write
         self._timer: asyncio.TimerHandle | None = None
         self._writing: Future[None] | None = None
 
@@ -91,7 +91,7 @@ class History:
         batches = [self._batch_of(event) for event in loaded]
 
         def resume(database: HistoryDatabase) -> None:
-            self._empty_backlog(database)
+            self._record_backlog(database)
             _record(database, batches)
             if revision is not None:
                 database.resume(revision)
@@ -131,7 +131,7 @@ class History:
         now = int(time.time())
 
         def replace(database: HistoryDatabase) -> None:
-            self._empty_backlog(database)
+            self._record_backlog(database)
             database.replace_tree(event.revision, event.entries, revision, entries, now)
 
         self._run(replace)
@@ -144,7 +144,7 @@ class History:
             if not busy:
                 if not self._backlog:
                     return
-                self._writing = self._run(self._shorten_backlog)
+                self._writing = self._run(partial(self._record_backlog, seconds=INTERVAL / 2, rests=True))
         self._timer = self._loop.call_later(INTERVAL, self._on_timer)
 
     def _is_busy(self) -> bool:
@@ -167,7 +167,7 @@ class History:
         """Write the collected changes, and record the backlog, which an older version would ignore. Blocks."""
         self.stop()
         self._write_collected()
-        self._run(partial(self._empty_backlog, seconds=_CLOSING))
+        self._run(partial(self._record_backlog, seconds=_CLOSING))
         self._worker.submit(self._close_database)
         self._worker.shutdown()
 
@@ -188,7 +188,7 @@ class History:
         revision = self._revision
 
         def read_at_revision(database: HistoryDatabase) -> _T:
-            self._empty_backlog(database)
+            self._record_backlog(database)
             database.latest = revision
             return read(database)
 
@@ -211,17 +211,14 @@ class History:
                 return
         _record(database, batches)
 
-    def _shorten_backlog(self, database: HistoryDatabase) -> None:
-        """Record waiting changes for about half of INTERVAL."""
-        end = time.monotonic() + INTERVAL / 2
-        while self._open_backlog() and time.monotonic() < end:
-            self._record_oldest(database)
+    def _record_backlog(self, database: HistoryDatabase, seconds: float = math.inf, rests: bool = False) -> None:
+        """Record the waiting changes for about `seconds`.
 
-    def _empty_backlog(self, database: HistoryDatabase, seconds: float = math.inf) -> None:
-        """Record the waiting changes without rests, because a reader or the shutdown may be waiting."""
+        rests: leave most of the time to other programs, because no reader or shutdown is waiting.
+        """
         end = time.monotonic() + seconds
         while self._open_backlog() and time.monotonic() < end:
-            self._record_oldest(database, rests=False)
+            self._record_oldest(database, rests)
 
     def _record_oldest(self, database: HistoryDatabase, rests: bool = True) -> None:
         backlog = self._open_backlog()

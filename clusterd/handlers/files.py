@@ -199,7 +199,7 @@ class LocalFiles:
         """Return the step that updates a client's copy to the current tree.
 
         known: the copy's last mark. If it is None or from another history, the step contains the whole tree.
-        mark:  the current tree's.
+        mark:  the current tree's mark.
         """
         state = self._node.replica.state
         if state.limits.level < FILES_LEVEL:  # mounted file systems keep copies and need all features of the store
