@@ -1,1 +1,1 @@
-"""Parses, checks and edits corosync.conf."""
+"""Parses, checks and edits corosync.conf and datacenter.cfg."""

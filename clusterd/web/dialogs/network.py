@@ -9,9 +9,9 @@ from contextlib import suppress
 from starlette.requests import Request
 
 from clusterd.client import AsyncClient, NotFound
+from clusterd.config import datacenter
 from clusterd.control.responses.status import Status
 from clusterd.netcheck.shared_networks import SharedNetwork
-from clusterd.web import datacenter
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from clusterd.web.file_text import text_of
 from clusterd.web.formats import link_speed

@@ -12,8 +12,8 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, NotFound, UsageError
+from clusterd.config.datacenter import PATH, find_errors, read_properties, set_properties
 from clusterd.control.responses.status import Status
-from clusterd.web.datacenter import PATH, find_errors, read_properties, set_properties
 from clusterd.web.file_text import data_of, ending_of, text_of
 from clusterd.web.links import read_networks
 from clusterd.web.pages.change import caller_of

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from clusterd.client import Client
-from clusterd.web.datacenter import PATH, find_errors, read_properties, set_properties
+from clusterd.config.datacenter import PATH, find_errors, read_properties, set_properties
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers
 

@@ -14,7 +14,7 @@ PATH = "datacenter.cfg"
 LEAST_ID, MAX_ID = 100, 999_999_999
 """The range of guest numbers that Proxmox VE accepts."""
 _LINE = re.compile(r"([^\s:#][^\s:]*):\s*(.*?)\s*")
-_FIRST = {"migration": "type"}  # option -> its property whose name can be omitted
+_FIRST = {"migration": "type", "replication": "type"}  # option -> its property whose name can be omitted
 
 
 def find_errors(text: str) -> list[str]:
