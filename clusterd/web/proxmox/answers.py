@@ -1,7 +1,7 @@
 """Describes the cluster in the words of Proxmox VE's API, for programs that monitor Proxmox VE.
 
 Source: pve-manager, PVE/API2/Cluster.pm and PVE/API2Tools.pm. The usage of guests is known only if a program such as
-pvestatd reports it. Otherwise their status is `unknown`.
+clusterd-guests or pvestatd reports it. Otherwise their status is `unknown`.
 """
 
 from __future__ import annotations
@@ -79,7 +79,8 @@ def resources(status: Status, metrics: list[Metric], vmlist: str) -> list[Row]:
     metrics: the newest lines of all nodes.
     vmlist:  the text of the special file `.vmlist`.
     """
-    lines = {row["key"]: row["text"].split(":") for row in metrics}
+    in_order = sorted(metrics, key=lambda row: row["time"])  # a guest's former node keeps its last line for a while
+    lines = {row["key"]: row["text"].split(":") for row in in_order}
     guests = json.loads(vmlist).get("ids", {})
     return [
         *(_guest(int(number), guest, _newest(lines, _GUEST_KEYS, number)) for number, guest in guests.items()),

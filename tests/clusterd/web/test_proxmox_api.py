@@ -105,3 +105,13 @@ def test_guests_without_a_backup_job(node: ServedNode, job: str, missing: list[i
 def test_no_backup_jobs_at_all(node: ServedNode):
     found = read(node, "cluster/backup-info/not-backed-up")
     assert found[0] == {"vmid": 100, "type": "qemu", "name": ""} and len(found) == 3
+
+
+def test_a_guest_that_has_moved_has_its_newest_line():
+    """Its former node keeps the last line for some minutes, and may be listed later."""
+    lines = [
+        {"node": node, "key": "pve2.3-vm/100", "time": time, "text": f"5:web:{state}:0"}
+        for node, time, state in (("n1", 20.0, "running"), ("n2", 10.0, "stopped"))
+    ]
+    (guest,) = resources({"nodes": []}, lines, '{"ids": {"100": {"node": "n1", "type": "qemu"}}}')
+    assert guest["status"] == "running"
