@@ -48,7 +48,7 @@ def delnode(node: str) -> int:
     if left.guests:
         write_stderr(f"nodes/{removed['name']} still contains the guests {', '.join(map(str, left.guests))}")
     if left.jobs:
-        write_stderr(f"references to {removed['name']} remain in {', '.join(left.jobs)}")
+        write_stderr(f"references to {removed['name']} remain in {left.describe_jobs()}")
     return 0
 
 

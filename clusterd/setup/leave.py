@@ -10,8 +10,9 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -72,13 +73,17 @@ class Leftovers:
     """The data in the tree that belongs to a node.
 
     guests: ids of the guests configured on the node.
-    jobs:   paths of those JOB_FILES that refer to the node.
+    jobs:   the path of each of the JOB_FILES that refers to the node -> the names of its entries that do.
     files:  paths of the files in the node's directory.
     """
 
     guests: tuple[int, ...]
-    jobs: tuple[str, ...]
+    jobs: Mapping[str, tuple[str, ...]]
     files: tuple[str, ...]
+
+    def describe_jobs(self) -> str:
+        """Return the files and their entries, such as `replication.cfg (100-0, 101-0)`."""
+        return ", ".join(f"{path} ({join_first(names)})" if names else path for path, names in self.jobs.items())
 
 
 def find_node(client: Client, wanted: str) -> responses.Node:
@@ -99,13 +104,19 @@ def find_leftovers(client: Client, name: str) -> Leftovers:
     ids = json.loads(client.special(".vmlist")["text"]).get("ids", {})
     guests = tuple(sorted(int(number) for number, guest in ids.items() if guest["node"] == name))
     files = client.files(list(JOB_FILES))["files"]
-    named = name.encode()
-    jobs = tuple(file["path"] for file in files if named in file["data"].replace(b",", b" ").split())
+    naming = {file["path"]: _find_entries(file["data"].decode(errors="replace"), name) for file in files}
+    jobs = {path: tuple(filter(None, names)) for path, names in naming.items() if names}
     own: tuple[str, ...] = ()
     with contextlib.suppress(NotFound):
         entries = client.ls(f"nodes/{name}", recursive=True)["entries"]
         own = tuple(entry["path"] for entry in entries if entry["type"] != "dir")
     return Leftovers(guests, jobs, own)
+
+
+def _find_entries(text: str, node: str) -> list[str]:
+    """Return the name of each section `KIND: NAME` that refers to a node; "" for a part without such a name."""
+    parts = [part for part in re.split(r"\n(?=\S)", text) if node in part.replace(",", " ").split()]
+    return [found[1] if (found := re.match(r"\w+: *(\S+)", part)) else "" for part in parts]
 
 
 def remove_node(

@@ -42,6 +42,7 @@ def delnode(context: CommandContext) -> int:
         "was_online": node["online"],
         "guests": list(left.guests),
         "jobs": list(left.jobs),
+        "job_names": {path: list(names) for path, names in left.jobs.items()},
         "files": files,
         "left": list(left.files),
         "changed": [f"{name} was removed from the cluster"],
@@ -68,6 +69,7 @@ def _already_removed(context: CommandContext, client: Client) -> int:
         "was_online": False,
         "guests": [],
         "jobs": [],
+        "job_names": {},
         "files": None,
         "left": [],
         "changed": [],
@@ -90,7 +92,7 @@ def _next_steps(name: str, left: Leftovers, files: str) -> str:
     lines += ["To use that host again, standalone or in a cluster, run this on it:"]
     lines += ["  clusterctl start && clusterctl leave"]
     if left.jobs:
-        lines.append(f"Remove the entries for {name} from {', '.join(left.jobs)}.")
+        lines.append(printable(f"Remove the entries for {name} from {left.describe_jobs()}."))
     return "\n".join(lines)
 
 

@@ -10,7 +10,6 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -338,12 +337,12 @@ def test_delnode_lists_remaining_guests(pvecm: Pvecm, node: ServedNode, monkeypa
     """Notes about the guests and references left behind go to stderr, because scripts parse stdout."""
     from clusterd.setup import leave
 
-    gone, left = {"id": 3, "name": "n3"}, SimpleNamespace(guests=(101, 102), jobs=("replication.cfg",))
+    gone, left = {"id": 3, "name": "n3"}, leave.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
     monkeypatch.setattr(leave, "remove_node", lambda *_, **options: (gone, left))
     assert pvecm("delnode", "n3") == (
         0,
         "Killing node 3\n",
-        "nodes/n3 still contains the guests 101, 102\nreferences to n3 remain in replication.cfg\n",
+        "nodes/n3 still contains the guests 101, 102\nreferences to n3 remain in replication.cfg (101-0)\n",
     )
 
 

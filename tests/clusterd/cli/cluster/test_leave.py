@@ -63,9 +63,10 @@ def test_r081_guests_prevent_removal(ctl: Ctl, without_n3: ServedNode) -> None:
 
 def test_r083_remaining_references_are_listed(ctl: Ctl, without_n3: ServedNode) -> None:
     """Proxmox VE cannot delete replication jobs whose target node was removed."""
-    ctl("fs", "put", "replication.cfg", stdin=b"local: 102-0\n\ttarget n3\n")
+    ctl("fs", "put", "replication.cfg", stdin=b"local: 101-0\n\ttarget n2\n\nlocal: 102-0\n\ttarget n3\n")
     ctl("fs", "put", "jobs.cfg", stdin=b"vzdump: x\n\tnode n33\n")
-    assert ctl("delnode", "n3", "--dry-run", "--json").json["jobs"] == ["replication.cfg"]
+    answer = ctl("delnode", "n3", "--dry-run", "--json").json
+    assert (answer["jobs"], answer["job_names"]) == (["replication.cfg"], {"replication.cfg": ["102-0"]})
 
 
 def test_r082_remaining_files_are_listed(ctl: Ctl, without_n3: ServedNode) -> None:
