@@ -60,7 +60,7 @@ class Command(NamedTuple):
     """A clusterctl command.
 
     words: the command's name as typed, such as `fs put`.
-    run:   `module:function` in clusterd.cli, imported when the command runs. The function takes the CommandContext and
+    run:   `module:function` in `package`, imported when the command runs. The function takes the CommandContext and
            returns the exit status.
     notes: further help, in lines of at most 80 characters.
     own:   names of global options that this command redefines. Before the command's name, they keep their global
@@ -74,6 +74,7 @@ class Command(NamedTuple):
     options: tuple[Option, ...] = ()
     notes: str = ""
     own: tuple[str, ...] = ()
+    package: str = "clusterd.cli"
 
     @property
     def usage(self) -> str:
@@ -87,6 +88,13 @@ class Command(NamedTuple):
             )
             parts.append(spelled if option.required else f"[{spelled}]" + ("..." if option.many else ""))
         return " ".join(parts)
+
+
+class CommandGroup(NamedTuple):
+    """The commands that another package adds under one word."""
+
+    title: str
+    commands: tuple[Command, ...]
 
 
 def setup_rule(rule: str) -> Callable[[str], Any]:

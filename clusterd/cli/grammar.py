@@ -7,7 +7,7 @@ even an empty command takes 240 ms.
 
 from __future__ import annotations
 
-from clusterd.cli.command import Argument, Command, Option
+from clusterd.cli.command import Argument, Command, CommandGroup, Option
 from clusterd.cli.specs import (
     backup,
     cluster,
@@ -24,6 +24,7 @@ from clusterd.cli.specs import (
     status,
     web,
 )
+from clusterd.host import extensions
 
 __all__ = [
     "BY_WORDS",
@@ -47,6 +48,8 @@ GLOBAL_OPTIONS = (
     Option("help", "print help; after a command, print that command's help", short="h"),
 )
 
+_ADDED: dict[str, CommandGroup] = extensions.load_all("commands")
+
 GROUPS = {
     "update": "Update the nodes, one after the other",
     "explain": "Predict the effects of failures",
@@ -60,6 +63,7 @@ GROUPS = {
     "compat": "Run programs for corosync and pmxcfs",
     "user": "Manage the users of the web interface",
     "api-token": "Manage access to the HTTP API",
+    **{word: group.title for word, group in _ADDED.items()},
     "lab": "Run a test cluster of real daemons on this host, without root",
 }
 
@@ -69,7 +73,7 @@ TOPICS = {
     "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS),
     "change": (*config.COMMANDS, *qdevice.COMMANDS),
     "files": files.COMMANDS,
-    "services": (*shared.COMMANDS, *web.COMMANDS),
+    "services": (*shared.COMMANDS, *web.COMMANDS, *(one for group in _ADDED.values() for one in group.commands)),
     "host": host.COMMANDS,
     "lab": lab.COMMANDS,
 }

@@ -14,6 +14,7 @@ from clusterd.cli.grammar import SECRET_OPTIONS
 from clusterd.cli.output import OutputLost, final_status, print_error, write
 from clusterd.cli.parse import Parsed, UsageProblem, parse
 from clusterd.cli.process import hide_values, run_and_exit
+from clusterd.host import extensions
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -84,7 +85,7 @@ def _run_parsed(parsed: Parsed) -> int:
 
     context = CommandContext(parsed.values, parsed.options)
     try:
-        return _function(parsed.command.run)(context)
+        return _function(f"{parsed.command.package}.{parsed.command.run}")(context)
     except ClientError as error:
         error.hint = context.hint_for(error)
         raise
@@ -99,11 +100,8 @@ def _run_parsed(parsed: Parsed) -> int:
         raise UsageError(text, hint) from error
 
 
-def _function(name: str) -> Callable[[CommandContext], int]:
-    from importlib import import_module
-
-    module, function = name.split(":")
-    return cast("Callable[[CommandContext], int]", getattr(import_module(f"clusterd.cli.{module}"), function))
+def _function(reference: str) -> Callable[[CommandContext], int]:
+    return cast("Callable[[CommandContext], int]", extensions.load(reference))
 
 
 def _print_help_or_version(parsed: Parsed) -> int:

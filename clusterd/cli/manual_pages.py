@@ -8,14 +8,17 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 
 from clusterd import __version__
 from clusterd.cli.command import Argument, Command, Option
 from clusterd.cli.context import CommandContext
 from clusterd.cli.roff import Page
+from clusterd.cli.specs import pvecm_command
 from clusterd.client.errors import Failed
 from clusterd.config.defaults import CONFIG_FILE, STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host import extensions
 
 SECTION = 8
 _ALSO = ("clusterctl", "clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall", "clusterd-qnetd", "pvecm")
@@ -103,7 +106,7 @@ def clusterctl() -> Page:
         ("NO_COLOR", "if set, output has no colors"),
     ):
         page.entry(name, meaning)
-    return _finish(page)
+    return finish_page(page)
 
 
 def clusterd() -> Page:
@@ -114,28 +117,28 @@ def clusterd() -> Page:
         "1": "failed; see the log",
         "2": "invalid configuration; all errors are printed to standard error",
     }
-    return _daemon("clusterd", "cluster membership, quorum and replicated files", arguments(), statuses)
+    return daemon_page("clusterd", "cluster membership, quorum and replicated files", arguments(), statuses)
 
 
 def clusterd_mount() -> Page:
     from clusterd.mount.__main__ import arguments
 
     statuses = {"0": "stopped or unmounted", "1": "failed", "2": "cannot mount at this directory"}
-    return _daemon("clusterd-mount", "mount the cluster's files in a directory", arguments(), statuses)
+    return daemon_page("clusterd-mount", "mount the cluster's files in a directory", arguments(), statuses)
 
 
 def clusterd_web() -> Page:
     from clusterd.web.__main__ import arguments
 
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line"}
-    return _daemon("clusterd-web", "web service through which hosts join a cluster", arguments(), statuses)
+    return daemon_page("clusterd-web", "web service through which hosts join a cluster", arguments(), statuses)
 
 
 def clusterd_firewall() -> Page:
     from clusterd.firewall.__main__ import arguments
 
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line, or no access to the firewall"}
-    return _daemon("clusterd-firewall", "open the cluster's ports in this host's firewall", arguments(), statuses)
+    return daemon_page("clusterd-firewall", "open the cluster's ports in this host's firewall", arguments(), statuses)
 
 
 def clusterd_compat() -> Page:
@@ -146,17 +149,17 @@ def clusterd_compat() -> Page:
         "1": "failed; see the log",
         "2": "invalid command line, or corosync or pmxcfs is running",
     }
-    return _daemon("clusterd-compat", "let programs for corosync and pmxcfs use clusterd", arguments(), statuses)
+    return daemon_page("clusterd-compat", "let programs for corosync and pmxcfs use clusterd", arguments(), statuses)
 
 
-def _daemon(name: str, about: str, parser: argparse.ArgumentParser, statuses: Mapping[str, str]) -> Page:
+def daemon_page(name: str, about: str, parser: argparse.ArgumentParser, statuses: Mapping[str, str]) -> Page:
     """Return a daemon's manual page. statuses: exit status -> its meaning."""
     page = Page(name, SECTION, __version__, about)
     _add_parser(page, parser)
     page.heading("EXIT STATUS")
     for code, meaning in statuses.items():
         page.entry(code, meaning)
-    return _finish(page)
+    return finish_page(page)
 
 
 def clusterd_qnetd() -> Page:
@@ -177,7 +180,7 @@ def clusterd_qnetd() -> Page:
     for code, meaning in (("0", "success, or stopped"), ("1", "failed"), ("2", "invalid command line")):
         page.entry(code, meaning)
     page.paragraph("The commands return the exit statuses of clusterctl, such as 3 if the service is not running.")
-    return _finish(
+    return finish_page(
         page, ((STATE_DIRECTORY, "certificates, enrolled clusters and records"), (SOCKET, "the local socket"))
     )
 
@@ -192,11 +195,7 @@ def pvecm() -> Page:
     page.paragraph(
         "Supports scripts written for Proxmox VE: the output and exit statuses are the same. See also clusterctl."
     )
-    page.heading("COMMANDS")
-    for command in COMMANDS:
-        page.entry(command.usage, command.help)
-        page.nested_entries((f"<{one.name}> {one.shown}", one.help) for one in command.arguments)
-        page.nested_entries((f"--{one.name} {one.shown}".rstrip(), one.help) for one in command.options)
+    add_proxmox_commands(page, COMMANDS)
     page.heading("EXIT STATUS")
     for code, meaning in (
         ("0", "success; status: quorate"),
@@ -210,7 +209,20 @@ def pvecm() -> Page:
     ):
         page.entry(code, meaning)
     page.paragraph("create, add and updatecerts return the exit statuses of clusterctl.")
-    return _finish(page)
+    return finish_page(page)
+
+
+def add_proxmox_commands(page: Page, commands: Iterable[pvecm_command.Command]) -> None:
+    page.heading("COMMANDS")
+    for command in commands:
+        page.entry(command.usage, command.help)
+        page.nested_entries((f"<{one.name}> {one.shown}", one.help) for one in command.arguments)
+        page.nested_entries((f"--{one.name} {one.shown}".rstrip(), one.help) for one in command.options)
+
+
+def _added_page(reference: str) -> Page:
+    page: Page = extensions.load(reference)()
+    return page
 
 
 PAGES: dict[str, Callable[[], Page]] = {
@@ -222,6 +234,7 @@ PAGES: dict[str, Callable[[], Page]] = {
     "clusterd-compat": clusterd_compat,
     "clusterd-qnetd": clusterd_qnetd,
     "pvecm": pvecm,
+    **{name: partial(_added_page, reference) for name, reference in extensions.entry_points("programs").items()},
 }
 
 # -- parts of pages ----------------------------------------------------------------------------------------------------
@@ -252,7 +265,7 @@ def _option(action: argparse.Action) -> str:
     return f"{', '.join(action.option_strings)} {action.metavar or ''}".strip()
 
 
-def _finish(page: Page, files: Iterable[tuple[str, str]] = _FILES) -> Page:
+def finish_page(page: Page, files: Iterable[tuple[str, str]] = _FILES) -> Page:
     page.heading("FILES")
     for path, meaning in files:
         page.entry(path, meaning)

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import shutil
 import signal
 import socket
 import subprocess
 import sys
 import time
+from collections.abc import Collection
 from typing import Any
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoDaemon, UsageError
-from clusterd.host import kernel
+from clusterd.host import extensions, kernel
 from clusterd.lab import cuts, files, layout, process, waiting
 from clusterd.lab.addresses import listen_for_browsers, reserve_base
 from clusterd.lab.layout import ARBITER, Lab, describe
@@ -45,6 +47,16 @@ def web_command(lab: Lab, ident: int, listening: int) -> list[str]:
     return ["/bin/sh", "-c", service, sys.executable, lab.socket(ident), str(listening)]
 
 
+def services_script(lab: Lab, ident: int) -> str:
+    """Return a shell script that runs a node's further services, and restarts each one that exits, as systemd would."""
+    options = ["--socket", lab.socket(ident), "--lab", lab.node_dir(ident)]
+    modules = [module for name, module in extensions.entry_points("services").items() if name in lab.services]
+    loops = [
+        f"while :; do {shlex.join([sys.executable, '-m', module, *options])}; sleep 1; done &" for module in modules
+    ]
+    return " ".join([*loops, "wait"])
+
+
 def up(
     name: str,
     nodes: int,
@@ -56,6 +68,7 @@ def up(
     deadline: float,
     progress: Progress,
     arbiter: bool = False,
+    services: Collection[str] = (),
 ) -> Lab:
     """Create the lab, or reuse an existing one of this shape. Start its stopped nodes and resume its paused ones.
 
@@ -67,11 +80,14 @@ def up(
     if votes is not None and len(votes) != nodes:
         raise UsageError(f"--votes: {len(votes)} values for {nodes} nodes")
     files.Settings(settings)
+    known = extensions.entry_points("services")
+    if unknown := [service for service in services if service not in known]:
+        raise UsageError(f"--with {unknown[0]}: unknown service; installed: {', '.join(known) or 'none'}")
     os.close(kernel.open_process(os.getpid()))  # fails if the kernel lacks what `_shut_down` needs
     with layout.locked(name):
         lab = layout.load(name)
         shape = {"nodes": nodes, "links": links, "votes": votes or [1] * nodes, "set": settings}
-        shape["arbiter"] = arbiter
+        shape |= {"arbiter": arbiter, "with": sorted(set(services))}
         if lab is None:
             with reserve_base(base, nodes, links, layout.reserved_bases()) as free:
                 lab = _create(name, {**shape, "base": free}, directory)
@@ -184,6 +200,8 @@ def _spawn(lab: Lab, ident: int) -> None:
         options = [
             word for one in web for word in ("--web", str(one.fileno()), *web_command(lab, ident, one.fileno()), "--")
         ]
+        if lab.services and ident != ARBITER:
+            options = ["--services", services_script(lab, ident), *options]
         # The keeper outlives this process, which does not wait for it.
         parent = subprocess.Popen(
             [sys.executable, "-I", "-S", keeper.__file__, directory, *options, *daemon_command(lab, ident)],

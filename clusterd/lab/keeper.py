@@ -1,6 +1,6 @@
 """Starts one of a lab's daemons and records its exit status. Runs as a script that needs only the standard library:
 
-    python -I -S keeper.py DIR [--web SOCKET COMMAND... --] COMMAND...
+    python -I -S keeper.py DIR [--services SCRIPT] [--web SOCKET COMMAND... --] COMMAND...
 
 The keeper is the daemon's parent, because only a parent receives the exit status. It outlives the command that started
 it. It writes DIR/run.json {"pid", "start", "keeper", "log": size of the log before the start} and DIR/pid, and prints
@@ -10,6 +10,9 @@ signal number, as in shells. DIR/clusterd.log receives all output.
 With --web, the keeper also starts the node's web service, but only once a browser connects to SOCKET, the number of an
 inherited listening socket. So a lab whose pages nobody opens needs no more time and memory. The web service ends with
 the daemon. DIR/clusterd-web.log receives its output.
+
+With --services, the keeper runs a shell script in a process group of its own. When the daemon exits, it kills that
+whole group, as if the node had lost power. DIR/services.log receives the output.
 """
 
 from __future__ import annotations
@@ -20,8 +23,12 @@ import select
 import signal
 import sys
 
+TYPE_CHECKING = False  # importing typing would slow down the start of each node
+if TYPE_CHECKING:
+    from typing import Any
 
-def keep(directory: str, command: list[str], web: WebService | None = None) -> None:
+
+def keep(directory: str, command: list[str], web: WebService | None = None, services: str = "") -> None:
     """Start the daemon, record its pid, wait until it exits and record the exit status."""
     wake, on_child = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
     signal.signal(signal.SIGCHLD, lambda *_: None)  # without a handler, there would be no wake-up
@@ -33,9 +40,13 @@ def keep(directory: str, command: list[str], web: WebService | None = None) -> N
     sys.stdout.write(f"{pid}\n")
     sys.stdout.flush()
     os.dup2(os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC), 1)
+    group = _spawn(["/bin/sh", "-c", services], f"{directory}/services.log", setpgroup=0)[0] if services else 0
     if web is not None:
         web.start_on_demand(pid, wake)
     _, status = os.waitpid(pid, 0)
+    if group:
+        os.killpg(group, signal.SIGKILL)
+        os.waitpid(group, 0)
     if web is not None:
         web.stop()
     code = os.waitstatus_to_exitcode(status)
@@ -80,14 +91,14 @@ class WebService:
             os.waitpid(self._pid, 0)
 
 
-def _spawn(command: list[str], log: str) -> tuple[int, int]:
+def _spawn(command: list[str], log: str, **options: Any) -> tuple[int, int]:
     """Start a process with its output in a log. Return its pid and the log's previous size."""
     output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
     before = os.fstat(output).st_size
     null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
     redirect = [(os.POSIX_SPAWN_DUP2, source, target) for source, target in ((null, 0), (output, 1), (output, 2))]
     try:
-        return os.posix_spawn(command[0], command, dict(os.environ), file_actions=redirect), before
+        return os.posix_spawn(command[0], command, dict(os.environ), file_actions=redirect, **options), before
     finally:
         os.close(output)
         os.close(null)
@@ -116,9 +127,11 @@ def _read(path: str) -> str:
 
 if __name__ == "__main__":
     folder, *words = sys.argv[1:]
-    service = None
+    service, script = None, ""
+    if words[0] == "--services":
+        _, script, *words = words
     if words[0] == "--web":
         end = words.index("--")
         service = WebService(int(words[1]), words[2:end], f"{folder}/clusterd-web.log")
         words = words[end + 1 :]
-    keep(folder, words, service)
+    keep(folder, words, service, script)

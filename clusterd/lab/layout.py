@@ -6,6 +6,7 @@
         n1/ n2/ ...                          corosync.conf authkey identity.key clusterd.sock clusterd.log pid state/
                                              run.json ended.json exit.json (clusterd/lab/process.py)
                                              web.json clusterd-web.log: the web interface's port, its output
+                                             services.log: the output of the services of `--with`
     /var/tmp/clusterd-lab-UID/NAME.lock      locked while a command changes the lab
 
 Only the user who created a lab can read its directory. This module is on the command line's fast path, so it avoids
@@ -37,6 +38,7 @@ class Lab:
 
     ids:             the nodes' ids, 1 to N.
     arbiter:         whether an arbiter runs beside the nodes.
+    services:        the further services of each node (clusterd/host/extensions.py).
     votes, settings: the values passed to `lab up`.
     """
 
@@ -48,6 +50,7 @@ class Lab:
         self.votes: list[int] = shape["votes"]
         self.settings: list[str] = shape["set"]
         self.arbiter = bool(shape.get("arbiter"))
+        self.services: list[str] = shape.get("with", [])
         self.ids = list(range(1, shape["nodes"] + 1))
 
     def shape(self) -> dict[str, Any]:
@@ -58,6 +61,7 @@ class Lab:
             "votes": self.votes,
             "set": self.settings,
             "arbiter": self.arbiter,
+            "with": self.services,
         }
 
     @property

@@ -7,12 +7,14 @@ other errors.
 from __future__ import annotations
 
 import sys
-from importlib import import_module
+from collections.abc import Sequence
 from typing import NoReturn
 
 from clusterd.cli.output import final_status, write_stderr
 from clusterd.cli.process import run_and_exit
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.specs.pvecm import COMMANDS
+from clusterd.cli.specs.pvecm_command import Command, Failure
+from clusterd.host import extensions
 from clusterd.pvecm.parse import find, parse
 
 
@@ -21,18 +23,17 @@ def run() -> NoReturn:
     run_and_exit(main)
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Run one command line and return its exit status."""
-    return final_status(_run(sys.argv[1:] if argv is None else argv), write_stderr)
+def main(argv: list[str] | None = None, commands: Sequence[Command] = COMMANDS) -> int:
+    """Run one command line and return its exit status. commands: those of pvecm, or of a program like it."""
+    return final_status(_run(sys.argv[1:] if argv is None else argv, commands), write_stderr)
 
 
-def _run(words: list[str]) -> int:
+def _run(words: list[str], commands: Sequence[Command]) -> int:
     from clusterd.client.errors import ClientError
 
     try:
-        command, rest = find(["help"] if words[:1] in (["--help"], ["-h"]) else words)
-        module, function = command.run.split(":")
-        return int(getattr(import_module(f"clusterd.{module}"), function)(**parse(command, rest)))
+        command, rest = find(["help"] if words[:1] in (["--help"], ["-h"]) else words, commands)
+        return int(extensions.load(f"{command.package}.{command.run}")(**parse(command, rest)))
     except Failure as failure:
         write_stderr(str(failure))
         return failure.status

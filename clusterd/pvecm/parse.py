@@ -2,32 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
-from clusterd.cli.specs.pvecm import BY_NAME, COMMANDS
+from clusterd.cli.specs.pvecm import COMMANDS
 from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter, boolean
 
 
-def find(words: list[str]) -> tuple[Command, list[str]]:
+def find(words: list[str], commands: Sequence[Command] = COMMANDS) -> tuple[Command, list[str]]:
     """Return the command and the words after it. Each word of the command's name may be shortened to a unique prefix.
 
     Raises Failure if there is no such command.
     """
     from clusterd.pvecm.usage import overview
 
+    by_name, program = {one.name: one for one in commands}, commands[0].program
     if not words:
-        raise Failure(f"ERROR: no command specified\n{overview()}")
-    if words[0] in BY_NAME:
-        return BY_NAME[words[0]], words[1:]
-    matches = [name for name in BY_NAME if _fits(name.split(), words)]
+        raise Failure(f"ERROR: no command specified\n{overview(commands)}")
+    if words[0] in by_name:
+        return by_name[words[0]], words[1:]
+    matches = [name for name in by_name if _fits(name.split(), words)]
     if len(matches) == 1:
-        return BY_NAME[matches[0]], words[len(matches[0].split()) :]
-    if group := [one for one in COMMANDS if " " in one.name and one.name.split()[0].startswith(words[0])]:
+        return by_name[matches[0]], words[len(matches[0].split()) :]
+    if group := [one for one in commands if " " in one.name and one.name.split()[0].startswith(words[0])]:
         problem = f"unknown command 'pvecm {words[0]} {words[1]}'" if words[1:] else f"'pvecm {words[0]}' is incomplete"
         raise Failure(f"ERROR: {problem}\n{overview(group)}")
-    if words[0] == "addnode":  # run here by Proxmox VE's `pvecm add --use_ssh` on the new host
+    if (program, words[0]) == ("pvecm", "addnode"):  # run here by Proxmox VE's `pvecm add --use_ssh` on the new host
         raise Failure("a host cannot be added from a member: run `clusterctl add ADDRESS` on the new host")
-    raise Failure(f"ERROR: unknown command 'pvecm {words[0]}'\n{overview()}")
+    raise Failure(f"ERROR: unknown command '{program} {words[0]}'\n{overview(commands)}")
 
 
 def _fits(name: list[str], typed: list[str]) -> bool:

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from clusterd.cli.output import write
 from clusterd.cli.specs.pvecm import COMMANDS
 from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter
 
 
-def overview(commands: Iterable[Command] = COMMANDS) -> str:
+def overview(commands: Sequence[Command]) -> str:
     """Return the usage of these commands, one per line."""
     return "\n".join(
-        ["USAGE: pvecm <COMMAND> [ARGS] [OPTIONS]", "", *(f"       {command.usage}" for command in commands)]
+        [
+            f"USAGE: {commands[0].program} <COMMAND> [ARGS] [OPTIONS]",
+            "",
+            *(f"       {command.usage}" for command in commands),
+        ]
     )
 
 
@@ -30,16 +34,18 @@ def _option(one: Parameter) -> str:
     return f"--{one.name}  {one.shown or '<boolean>'}"
 
 
-def show(command: str | None, subcommand: str | None, verbose: bool | None) -> int:
+def show(
+    command: str | None, subcommand: str | None, verbose: bool | None, commands: Sequence[Command] = COMMANDS
+) -> int:
     """Run `pvecm help`."""
     if command is not None:
         name = " ".join(filter(None, (command, subcommand)))
-        shown = [one for one in COMMANDS if f"{one.name} ".startswith(f"{name} ")]
+        shown = [one for one in commands if f"{one.name} ".startswith(f"{name} ")]
         if not shown:
-            raise Failure(f"ERROR: unknown command 'pvecm {name}'\n{overview()}")
+            raise Failure(f"ERROR: unknown command '{commands[0].program} {name}'\n{overview(commands)}")
         write("\n\n".join(map(page, shown)) + "\n")
     elif verbose:
-        write("\n\n".join(map(page, COMMANDS)) + "\n")
+        write("\n\n".join(map(page, commands)) + "\n")
     else:
-        write(overview() + "\n")
+        write(overview(commands) + "\n")
     return 0

@@ -21,6 +21,7 @@ from starlette.responses import HTMLResponse, JSONResponse, Response
 from clusterd import __version__
 from clusterd.web import formats
 from clusterd.web.app import HERE
+from clusterd.web.sections import added_sections
 
 MAX_PARTS = 64
 THEMES = ("light", "dark")
@@ -28,12 +29,12 @@ THEMES = ("light", "dark")
 _HEADERS = {"cache-control": "no-store", "vary": "x-parts"}
 
 
-def make_environment(folder: Path) -> jinja2.Environment:
-    """Return the templates in a folder, as they are now.
+def make_environment(*folders: Path) -> jinja2.Environment:
+    """Return the templates in some folders, as they are now.
 
     An update of the package replaces them, but this process runs until its node may restart, which can be much later.
     """
-    texts = {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir()}
+    texts = {file.name: file.read_text(encoding="utf-8") for folder in folders for file in folder.iterdir()}
     environment = jinja2.Environment(
         loader=jinja2.DictLoader(texts),
         autoescape=True,
@@ -45,7 +46,8 @@ def make_environment(folder: Path) -> jinja2.Environment:
     return environment
 
 
-_ENVIRONMENT = make_environment(HERE / "templates")
+_ENVIRONMENT = make_environment(HERE / "templates", *(section.templates for section in added_sections()))
+_ADDED_PAGES = tuple((next(iter(section.pages)), section.title) for section in added_sections())
 
 
 def render(request: Request, template: str, data: Mapping[str, Any], status: int = 200) -> Response:
@@ -66,6 +68,7 @@ def render(request: Request, template: str, data: Mapping[str, Any], status: int
     theme = request.cookies.get("theme", "")
     frame = {
         "part": part,
+        "added_pages": _ADDED_PAGES,
         "path": request.url.path,
         "version": __version__,
         "now": time.time(),

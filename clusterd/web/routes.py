@@ -23,6 +23,7 @@ from clusterd.web.pages.login import LoginPage, set_theme
 from clusterd.web.pages.options import OptionsPage
 from clusterd.web.pages.page import Page
 from clusterd.web.proxmox import routes as proxmox
+from clusterd.web.sections import added_sections
 from clusterd.web.terminal import Terminals, load_page
 
 
@@ -38,7 +39,9 @@ def all_routes(
     callers, joining = Callers(path, on_admitted), JoinRoutes(service, on_admitted)
     commands = Commands(path, changes.notify)
     login = LoginPage(service, commands, joining.read_names)
-    changing = change.ChangePages(commands, Measurements(changes.notify), DIALOGS)
+    dialogs = DIALOGS | {name: build for section in added_sections() for name, build in section.dialogs.items()}
+    added = [(address, *page) for section in added_sections() for address, page in section.pages.items()]
+    changing = change.ChangePages(commands, Measurements(changes.notify), dialogs)
     dialog = Page(callers, service, "dialog.html", changing.load_dialog)
     ran = Page(callers, service, "command.html", changing.load_command)
 
@@ -59,6 +62,7 @@ def all_routes(
         ),
         Route("/options", Page(callers, service, "options.html", OptionsPage(commands).load).show),
         *file_routes.routes(callers, service, commands),
+        *(Route(address, Page(callers, service, template, load).show) for address, template, load in added),
         Route("/change/{name}", dialog.show, methods=["GET", "POST"]),
         Route("/commands/{id}", ran.show, methods=["GET", "POST"]),
         Route("/login", login.show),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+from collections.abc import Callable
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.cli.context import CommandContext, is_missing
 from clusterd.client.errors import ClientError
 from clusterd.host import owner
+from clusterd.host.extensions import full_status
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -43,16 +45,19 @@ class NodeFacts:
 
     def query(self, operation: str, *arguments: Any, **named: Any) -> Any:
         """Call a client method and return its answer, or None if it fails."""
+        return self._ask(lambda client: getattr(client, operation)(*arguments, **named))
+
+    def _ask(self, ask: Callable[[Client], Any]) -> Any:
         try:
             with self._context.client() as client:
-                return getattr(client, operation)(*arguments, **named)
+                return ask(client)
         except ClientError as error:
             self.query_error, self.query_hint = error.message, self._context.hint_for(error)
             return None
 
     @cached_property
     def status(self) -> Status | None:
-        answer: Status | None = self.query("status")
+        answer: Status | None = self._ask(full_status)
         return answer
 
     @cached_property

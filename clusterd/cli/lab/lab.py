@@ -32,6 +32,7 @@ def up(context: CommandContext) -> int:
             deadline,
             progress,
             bool(context["arbiter"]),
+            context["with"] or (),
         )
         if lab.arbiter or not context["no-wait"]:
             waiting.wait_until_complete(lab, deadline, progress)

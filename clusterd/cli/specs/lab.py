@@ -26,6 +26,7 @@ COMMANDS = (
             Option("votes", "votes of each node, such as 1,1,2", "V,V,..", convert=votes),
             Option("set", "set a corosync.conf key, such as totem.token=1000", "SECTION.KEY=VALUE", many=True),
             Option("arbiter", "start an arbiter beside the nodes"),
+            Option("with", "run a further service on each node, such as guests", "SERVICE", many=True),
             Option("no-wait", "do not wait for the cluster to form"),
             _UP_TIMEOUT,
         ),

@@ -98,5 +98,3 @@ COMMANDS = (
         ),
     ),
 )
-
-BY_NAME = {command.name: command for command in COMMANDS}

@@ -30,9 +30,9 @@ class Parameter(NamedTuple):
 
 
 class Command(NamedTuple):
-    """A pvecm command.
+    """A command of pvecm, or of another `program` with the same syntax.
 
-    run: `module:function` in clusterd. The function receives all values by name, with None for omitted ones, and
+    run: `module:function` in `package`. The function receives all values by name, with None for omitted ones, and
          returns the exit status.
     """
 
@@ -41,12 +41,14 @@ class Command(NamedTuple):
     help: str
     arguments: tuple[Parameter, ...] = ()
     options: tuple[Parameter, ...] = ()
+    program: str = "pvecm"
+    package: str = "clusterd"
 
     @property
     def usage(self) -> str:
         """The command line, such as `pvecm expected <expected>`."""
         words = [f"[<{one.name}>]" if one.optional else f"<{one.name}>" for one in self.arguments]
-        return " ".join(["pvecm", self.name, *words, *(["[OPTIONS]"] if self.options else [])])
+        return " ".join([self.program, self.name, *words, *(["[OPTIONS]"] if self.options else [])])
 
 
 def integer(least: int) -> Callable[[str], int]:

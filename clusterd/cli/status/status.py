@@ -12,6 +12,7 @@ from clusterd.cli.output import print_error, printable
 from clusterd.client import Client, Missed, NoDaemon, Timeout
 from clusterd.client.protocol import BUSY, DEFAULT_TIMEOUT
 from clusterd.control.codes import EXIT_STATUS, KEPT_EVENTS
+from clusterd.host.extensions import full_status
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Event, Quorum
@@ -22,7 +23,7 @@ _POLL_INTERVAL = 0.05  # seconds, for wait-quorum
 def status(context: CommandContext) -> int:
     """Print the state of the cluster. Return 0 if a daemon answers, even if the node is not quorate."""
     with context.client() as client:
-        answer = client.status()
+        answer = full_status(client)
 
     def human() -> Any:
         from clusterd.cli import render

@@ -20,11 +20,14 @@ import clusterd
 from clusterd.client import Failed, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.server.credentials import WEB_USER
+from clusterd.host import extensions
 from clusterd.setup.processes import replaced_units
 from clusterd.setup.processes.service import ReportStep, has_systemd, systemctl
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE, USER, node_paths, require_root
 
-PROGRAMS = ("clusterctl", "clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall", "pvecm")
+_OWN_PROGRAMS = ("clusterctl", "clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall", "pvecm")
+PROGRAMS = (*_OWN_PROGRAMS, *extensions.entry_points("programs"))
+_PROXMOX_PROGRAMS = {"pvecm": "/usr/bin/pvecm", "qm": "/usr/sbin/qm"}
 _ALL_PROGRAMS = (*PROGRAMS, replaced_units.PROGRAM)
 ARBITER_UNIT = "clusterd-qnetd.service"
 """The unit that only requirements/install-qnetd.sh installs, on a host outside the cluster."""
@@ -200,8 +203,8 @@ def _commands(target: InstallTarget, programs: Iterable[str], report: ReportStep
     target.at(folder).mkdir(parents=True, exist_ok=True)
     made = []
     for name in programs:
-        if name == "pvecm" and Path("/usr/bin/pvecm").exists():
-            report("kept this host's own pvecm; use clusterctl instead")
+        if name in _PROXMOX_PROGRAMS and Path(_PROXMOX_PROGRAMS[name]).exists():
+            report(f"kept this host's own {name}; use clusterctl instead")
             continue
         link = target.at(folder / name)
         new = link.with_name(f".{name}.new")

@@ -8,12 +8,15 @@ GET /metrics/pve         the names of prometheus-pve-exporter, for existing dash
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
 from clusterd.client import AsyncClient, ClientError
 from clusterd.handlers.certificate_paths import certificate_path
+from clusterd.host import extensions
 from clusterd.host.tls import certificate_end
 from clusterd.web.callers import Callers
 from clusterd.web.endpoints import endpoint
@@ -23,6 +26,8 @@ from clusterd.web.metrics.ha_cluster import ha_cluster_metrics
 from clusterd.web.metrics.proxmox import proxmox_metrics
 from clusterd.web.metrics.targets import list_targets
 from clusterd.web.proxmox.routes import read_resources
+
+_ADDED = list(extensions.load_all("metrics").values())
 
 
 def routes(callers: Callers) -> list[Route]:
@@ -35,10 +40,12 @@ def routes(callers: Callers) -> list[Route]:
 
 
 async def _own(_: Request, cluster: AsyncClient) -> Response:
-    status = await cluster.status()
-    return _written(
-        cluster_metrics(status, await cluster.links(), await _certificate_end(cluster, status["node"]["name"]))
-    )
+    status = await extensions.read_full_status(cluster)
+    metrics = cluster_metrics(status, await cluster.links(), await _certificate_end(cluster, status["node"]["name"]))
+    for read_added in _ADDED:
+        with suppress(ClientError):  # the node's own metrics matter most while its files cannot be read
+            metrics += await read_added(cluster)
+    return _written(metrics)
 
 
 async def _targets(request: Request, cluster: AsyncClient) -> Response:

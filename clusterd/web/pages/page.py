@@ -17,6 +17,7 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from clusterd.admission.sessions import Ticket
 from clusterd.client import AsyncClient, ClientError, Denied
 from clusterd.control.responses.status import Status
+from clusterd.host.extensions import read_full_status
 from clusterd.web.callers import COOKIE, Callers, start_session
 from clusterd.web.joining import HTTP_STATUS
 from clusterd.web.render import render
@@ -55,7 +56,7 @@ class Page:
             async with self._callers.client_for(request) as cluster:
                 hello = await cluster.connect()
                 user = hello.user
-                status = await cluster.status()
+                status = await read_full_status(cluster)
                 data = await self._load(request, cluster, status)
         except ClientError as error:
             return await self._explain(request, error, user)

@@ -70,8 +70,8 @@ QUERIES = {
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""
-OWN_CODES = ("fs ", "lock ", "lab ")
-"""Groups of commands that exit 6 or 7 if an entry, a lock or a lab exists already or is missing."""
+OWN_CODES = ("fs ", "lock ", "lab ", "guest ")
+"""Groups of commands that exit 6 or 7 if an entry, a lock, a lab or a guest exists already or is missing."""
 
 
 def test_every_command_is_listed() -> None:

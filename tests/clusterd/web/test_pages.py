@@ -141,7 +141,7 @@ def test_the_page_of_a_node_lists_its_guests(node: ServedNode, monkeypatch: pyte
 
     monkeypatch.setattr(node.backend, "special", refuse)
     page = Browser(node.path).get("/nodes/n2")
-    assert page.status_code == 200 and "Guests" not in page.text
+    assert page.status_code == 200 and "<dt>Guests" not in page.text
 
 
 def test_the_page_of_an_offline_node_has_no_outdated_values():
