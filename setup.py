@@ -24,6 +24,6 @@ class WithShared(build_py):
 setup(
     distclass=Product,
     cmdclass={"build_py": WithShared},
-    packages=[*find_packages(include=["clusterd*", "transport*", "quorum*", "cfs*"]), "clusterd.systemd"],
+    packages=[*find_packages(include=["guests*", "clusterd*", "transport*", "quorum*", "cfs*"]), "clusterd.systemd"],
     package_dir={"clusterd.systemd": "systemd"},
 )

@@ -48,7 +48,7 @@ build() { # build RELEASE
     tar -xf "$base" -C "$work"
     source=$work/build/clusterd
     mkdir -p "$source/.native" "$source/build/python" "$cache/debian-$1"/native "$cache/debian-$1"/python
-    cp -r clusterd cfs quorum transport systemd native requirements README.md docs/releases.md pyproject.toml setup.py "$source"
+    cp -r guests clusterd cfs quorum transport systemd native requirements README.md docs/releases.md pyproject.toml setup.py "$source"
     mv "$source/native/debian" "$source/debian"
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)~deb$1
     cat >"$source/debian/changelog" <<CHANGELOG

@@ -1,6 +1,6 @@
 """Creates a compiled copy of the product: python -m native.product DIRECTORY
 
-The copy contains clusterd, cfs, quorum and transport, with all hot paths as machine code. A process with DIRECTORY
+The copy contains all packages, with all hot paths as machine code. A process with DIRECTORY
 first on its path uses it. Compiled code behaves like pure Python and takes about half the time.
 """
 
@@ -15,7 +15,7 @@ from native import cores
 from native.build import compile_copy
 from native.copies import ROOT, CompiledCopies, source_key
 
-PACKAGES = ("clusterd", "cfs", "quorum", "transport")
+PACKAGES = ("guests", "clusterd", "cfs", "quorum", "transport")
 
 
 def sources() -> list[str]:

@@ -8,7 +8,7 @@ missing=
 [ -d /run/systemd/system ] || firewalld="dbus-daemon:dbus-daemon firewalld:firewalld"
 for pair in systemctl:systemd nft:nftables ip:iproute2 ps:procps strace:strace fusermount3:fuse3 iptables:iptables ufw:ufw \
     ${firewalld:-} mmdebstrap:mmdebstrap apt-ftparchive:apt-utils vim:vim nano:nano tmux:tmux rsync:rsync git:git sqlite3:sqlite3 perl:perl \
-    promtool:prometheus chromium:chromium \
+    promtool:prometheus chromium:chromium qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils \
     sshd:openssh-server ssh:openssh-client corosync:corosync corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd \
     rrdcached:rrdcached corosync-notifyd:corosync-notifyd ha_cluster_exporter:prometheus-hacluster-exporter \
     pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh dlm_controld:dlm-controld ctdbd:ctdb; do

@@ -63,7 +63,7 @@ if [ -n "${WHEEL:-}" ]; then
         "$home/bin/python" -m zipfile -e "$wheel" "$new"
     done
 else
-    cp -r clusterd cfs quorum transport "$new"
+    cp -r guests clusterd cfs quorum transport "$new"
     cp -r systemd "$new/clusterd"
     find "$new" -name __pycache__ -type d -prune -exec rm -rf {} +
 fi

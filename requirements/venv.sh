@@ -2,8 +2,8 @@
 # Creates or updates .venv from the hash-locked requirements: venv.sh [base|bench|build|dev|docs|fuzz]   (default base)
 #
 # .venv stays unchanged if its stamp matches the locks, its Python and this directory. It is created again only if it
-# does not work. Only wheels are installed, nothing is built. The project runs from the source tree, with a .pth file
-# and launchers.
+# does not work. Only wheels are installed, nothing is built. The project runs from the source tree, with a .pth file,
+# launchers and entry points.
 #
 # PYTHON: default python3 in PATH, then /usr/bin/python3; 3.11 or later.
 # VENV, BINDIR, SOURCE: for install.sh: another directory, the final path of its bin, and the location of the project.
@@ -47,7 +47,7 @@ same_as_asked() { # an explicit PYTHON= of another version requires another envi
 }
 
 key() {
-    { cat requirements/venv.sh "$@"; pwd; "$venv/bin/python" -VV; } 2>/dev/null | sha256sum | cut -d' ' -f1
+    { cat requirements/venv.sh pyproject.toml "$@"; pwd; "$venv/bin/python" -VV; } 2>/dev/null | sha256sum | cut -d' ' -f1
 }
 
 # The path may be long or contain spaces, so /bin/sh runs the first two lines, and Python reads the whole file. -I
@@ -76,6 +76,22 @@ launchers() {
     launcher clusterd-qnetd clusterd.qnetd.__main__ main
     launcher clusterd-terminal clusterd.terminal.__main__ main
     launcher pvecm clusterd.pvecm.__main__ run
+    launcher clusterd-guests guests.__main__ main
+    launcher qm guests.cli.qm run
+}
+
+entry_points() { # as pip would install them from pyproject.toml
+    "$venv/bin/python" -I - <<'PYTHON'
+import pathlib, sysconfig, tomllib
+
+project = tomllib.loads(pathlib.Path("pyproject.toml").read_text())["project"]
+folder = pathlib.Path(sysconfig.get_path("purelib"), "clusterd_source-0.dist-info")
+folder.mkdir(exist_ok=True)
+(folder / "METADATA").write_text("Metadata-Version: 2.1\nName: clusterd-source\nVersion: 0\n")
+with (folder / "entry_points.txt").open("w") as file:
+    for group, entries in project["entry-points"].items():
+        print(f"[{group}]", *(f"{name} = {reference}" for name, reference in entries.items()), sep="\n", file=file)
+PYTHON
 }
 
 install() { # install LOCK: only wheels, only with the hashes in the lock
@@ -85,7 +101,7 @@ install() { # install LOCK: only wheels, only with the hashes in the lock
 }
 
 bytecode() { # created here, as later users may have no write access; without it clusterctl is half as fast
-    [ -n "${SOURCE:-}" ] || [ ! -w clusterd ] || "$venv/bin/python" -m compileall -q clusterd cfs quorum transport
+    [ -n "${SOURCE:-}" ] || [ ! -w clusterd ] || "$venv/bin/python" -m compileall -q guests clusterd cfs quorum transport
 }
 
 case $want in
@@ -124,6 +140,7 @@ done
 # Relative to site-packages, because Python reads the file in the locale's encoding, which may not support this path.
 (cd "$venv"/lib/python3.*/site-packages && echo "${SOURCE:-../../../..}" >clusterd-source.pth)
 launchers
+entry_points
 bytecode
 # shellcheck disable=SC2086
 key $locks >"$stamp"

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-FOLDERS = ("clusterd", "cfs", "quorum", "transport", "tests", "bench", "native")
+FOLDERS = ("guests", "clusterd", "cfs", "quorum", "transport", "tests", "bench", "native")
 QUESTION = re.compile(r"(What|Who|Whose|Whether|How|Is)\b")
 LAST_LONG_SUBJECT = "6e3ef44b407962d8c7671a3849b6f85692d41d6e"
 """The rule for subjects holds for all commits after this one."""

@@ -13,7 +13,7 @@ from clusterd.cli.grammar import GROUP_WORDS
 from clusterd.cli.parse import UsageProblem, parse
 
 ROOT = Path(__file__).resolve().parent.parent
-PACKAGES = ("transport", "quorum", "cfs", "clusterd")
+PACKAGES = ("transport", "quorum", "cfs", "clusterd", "guests")
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 OUTSIDE_LINK = re.compile(r"^[a-z]+:")
 
@@ -108,7 +108,7 @@ def test_the_architecture_fits_one_reading_and_names_every_folder() -> None:
     """ARCHITECTURE.md has at most 150 lines and a row for each folder of the product, or for the folder above it."""
     lines = (ROOT / "ARCHITECTURE.md").read_text().splitlines()
     assert len(lines) <= 150
-    rows = {match[1] for line in lines if (match := re.match(r"\| `([\w/]+)/` \|", line))}
+    rows = {match[1] for line in lines if line.startswith("| `") for match in re.finditer(r"`([\w/]+)/`", line)}
     folders = {str(file.parent.relative_to(ROOT)) for package in PACKAGES for file in (ROOT / package).rglob("*.py")}
     below = {folder for folder in folders if folder.count("/") and folder.rpartition("/")[0] not in {*PACKAGES}}
     assert sorted(folders - {*PACKAGES} - below - rows - {"quorum/io"}) == []

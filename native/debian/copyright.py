@@ -31,6 +31,7 @@ def describe(package: Distribution) -> str:
 
 def main() -> None:
     found = sorted(distributions(path=sys.argv[1:]), key=lambda one: one.metadata["Name"].lower())
+    found = [one for one in found if one.metadata["Name"] != "clusterd-source"]  # only its entry points
     print(f"\n{'-' * 79}\n\n".join([HEAD, *(f"{describe(one)}\n" for one in found)]))
 
 

@@ -18,6 +18,8 @@ BACKUP = FOLDER / "clusterd-backup.service"
 ARBITER = FOLDER / "clusterd-qnetd.service"
 TERMINAL = FOLDER / "clusterd-terminal@.service"
 SOCKET = FOLDER / "clusterd-terminal.socket"
+GUESTS, GUEST = FOLDER / "clusterd-guests.service", FOLDER / "clusterd-guest@.service"
+GUARD, FENCE = FOLDER / "clusterd-guests-guard.service", FOLDER / "clusterd-guests-fence.service"
 COROSYNC, PMXCFS = FOLDER / "corosync.service", FOLDER / "pve-cluster.service"
 NAMESPACED = re.compile(
     "Private(Tmp|Devices|Mounts|Network|IPC)|Protect(System|Home|Proc|ControlGroups|Kernel.*)|ProcSubset|MountFlags|"
@@ -32,7 +34,7 @@ def rendered(unit: Path, folder: Path) -> Path:
     """Return the unit as installed, with @BINDIR@ replaced by a directory that contains the programs."""
     bindir = folder / "a directory" / "bin"
     bindir.mkdir(parents=True)
-    for program in {unit.stem.removesuffix("@"), "clusterctl", "clusterd-compat"}:
+    for program in {unit.stem.removesuffix("@"), "clusterctl", "clusterd-compat", "clusterd-guests"}:
         (bindir / program).symlink_to(sys.executable)
     copy = folder / unit.name
     copy.write_text(unit.read_text().replace("@BINDIR@", str(bindir)))
@@ -48,7 +50,9 @@ def settings(unit: Path) -> configparser.RawConfigParser:
 
 @needs_systemd
 @pytest.mark.parametrize(
-    "unit", [UNIT, MOUNT, WEB, FIREWALL, BACKUP, ARBITER, COROSYNC, PMXCFS], ids=lambda unit: unit.stem
+    "unit",
+    [UNIT, MOUNT, WEB, FIREWALL, BACKUP, ARBITER, COROSYNC, PMXCFS, GUESTS, GUEST, GUARD, FENCE],
+    ids=lambda unit: unit.stem,
 )
 def test_systemd_accepts_the_unit(unit: Path, tmp_path: Path):
     """`systemd-analyze verify` reports no problems."""
@@ -70,6 +74,8 @@ def test_systemd_accepts_the_unit(unit: Path, tmp_path: Path):
         (ARBITER, 1.5),
         (COROSYNC, 2.2),
         (PMXCFS, 2.2),
+        (GUEST, 1.5),
+        (GUARD, 2.2),
     ],
     ids=lambda value: getattr(value, "stem", ""),
 )

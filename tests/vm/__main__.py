@@ -138,7 +138,7 @@ STEPS = (
 def main(place: Path) -> None:
     place.mkdir()
     build_system(place)
-    build_cluster(place)
+    build_cluster(place, ("set", "quorum.two_node", "1"))
     with two_machines(place) as machines:
         for step in STEPS:
             step(*machines)

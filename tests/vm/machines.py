@@ -54,9 +54,10 @@ WantedBy=multi-user.target
 """
 
 
-def build_system(place: Path) -> None:
-    """Create the kernel, its initrd and the image of the root file system in `place`."""
-    image = subprocess.check_output([ROOT / "native/deb.sh", "--image", "12", "vm", PACKAGES], text=True).strip()
+def build_system(place: Path, more: str = "") -> None:
+    """Create the kernel, its initrd and the image of the root file system in `place`. more: appended to PACKAGES."""
+    command = [ROOT / "native/deb.sh", "--image", "12", "vm-more" if more else "vm", PACKAGES + more]
+    image = subprocess.check_output(command, text=True).strip()
     root = place / "root"
     root.mkdir()
     subprocess.run(["tar", "-xf", image, "-C", root], check=True)
@@ -75,12 +76,13 @@ def build_system(place: Path) -> None:
     shutil.rmtree(root)
 
 
-def build_cluster(place: Path) -> None:
-    """Create a cluster of two nodes with `two_node`, and store the files of each node in `place`."""
+def build_cluster(place: Path, *changes: tuple[str, ...]) -> None:
+    """Create a cluster of two nodes, run these commands of clusterctl, and store the files of each node in `place`."""
     (place / "hosts").mkdir()
     with hosts(place / "hosts", ["n1", "n2"]) as made:
         create_cluster("prod", made)
-        made[0].ctl("set", "quorum.two_node", "1")
+        for words in changes:
+            made[0].ctl(*words)
         for host in made:
             host.control_service("stop")
             host.run("tar", "-C", "/", "-cf", f"{place}/{host.name}.tar", "etc/clusterd", "var/lib/clusterd")
@@ -96,11 +98,13 @@ def _tsc_rate() -> int:
 class Machine:
     """A virtual machine. Machine N is called nN, and has the address 10.100.0.N.
 
-    place: the directory of `build_system`. It also gets the machine's disk and the output of its console.
+    place:    the directory of `build_system`. It also gets the machine's disk and the output of its console.
+    watchdog: it has a hardware watchdog. That runs in real time, so the machine's clocks must too.
     """
 
-    def __init__(self, number: int, place: Path) -> None:
+    def __init__(self, number: int, place: Path, watchdog: bool = False) -> None:
         self.number = number
+        self.watchdog = watchdog
         self.name = f"n{number}"
         self.address = f"10.100.0.{number}"
         self.place = place
@@ -119,7 +123,9 @@ class Machine:
             -device virtio-net-pci,netdev=cable,romfile=,mac=02:00:00:00:00:0{self.number}
             -netdev dgram,id=cable,local.type=unix,local.path={self.name}.cable,\
 remote.type=unix,remote.path=n{3 - self.number}.cable"""
-        kernel = f"{_KERNEL_OPTIONS} tsc_early_khz={_tsc_rate() * SLOWDOWN} systemd.hostname={self.name}"
+        line += " -device i6300esb" if self.watchdog else ""
+        rate = _tsc_rate() * (1 if self.watchdog else SLOWDOWN)
+        kernel = f"{_KERNEL_OPTIONS} tsc_early_khz={rate} systemd.hostname={self.name}"
         self.process = subprocess.Popen([*line.split(), "-append", kernel], cwd=self.place)
         wait(lambda: b"accepting commands" in console.read_bytes(), TIMEOUT)
         self.run(f"ip address add {self.address}/24 dev eth0 && ip link set eth0 up")
@@ -148,12 +154,12 @@ remote.type=unix,remote.path=n{3 - self.number}.cable"""
 
 
 @contextmanager
-def two_machines(place: Path) -> Iterator[tuple[Machine, Machine]]:
+def two_machines(place: Path, watchdog: bool = False) -> Iterator[tuple[Machine, Machine]]:
     """Yield two running machines with fresh disks. They have the files of a cluster, but clusterd is stopped.
 
     place: the directory of `build_system` and `build_cluster`.
     """
-    machines = Machine(1, place), Machine(2, place)
+    machines = Machine(1, place, watchdog), Machine(2, place, watchdog)
     with (place / "shared.img").open("wb") as disk:
         disk.truncate(_SHARED_DISK_SIZE)
     for machine in machines:

@@ -1,0 +1,1 @@
+"""Adds the commands `clusterctl guest` and `qm`."""

@@ -1,0 +1,129 @@
+"""`guest create`, `destroy` and `next-id`."""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from clusterd.cli.context import CommandContext
+from clusterd.cli.output import format_size
+from clusterd.cli.steps import confirm
+from clusterd.client import ClientError, Denied, UsageError
+from guests.cli.session import Session, command
+from guests.cluster import numbers, tree
+from guests.cluster.overview import require_own_management
+from guests.config import counter
+from guests.config.guest_file import guest_path
+from guests.qemu.programs import run_program
+from guests.qemu.volumes import pin_image
+
+_DEFAULTS = {"memory": "2048", "cpu": "x86-64-v2-AES"}
+_DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
+
+
+class _Source(NamedTuple):
+    """An image to import. size: the bytes that a guest sees."""
+
+    path: str
+    format: str
+    size: int
+
+
+@command
+async def create(session: Session) -> int:
+    context = session.context
+    node = await tree.require_node(session.cluster, context["on"])
+    if context["demo"] and context["import"]:
+        raise UsageError("--demo and --import cannot be combined")
+    with ExitStack() as opened:
+        path = context["import"]
+        if context["demo"]:
+            path = f"{opened.enter_context(tempfile.TemporaryDirectory())}/counter.raw"
+            Path(path).write_bytes(counter.counter_disk())
+        if path and not node["local"]:
+            raise UsageError("an image can only be imported on the guest's node", f"run this command on {node['name']}")
+        source = _examine(path) if path else None
+        created = await session.ask(node["name"], "create", vmid=context["ID"], order=_order(context, source))
+        vmid = created["id"]
+        if source is not None:
+            await _import(session, source, vmid, created["disks"][0])
+    file = guest_path(node["name"], vmid)
+    answer = {"id": vmid, "node": node["name"], "path": file}
+    return session.finish(
+        answer, f"created guest {vmid} on {node['name']}: {file}", f"To start it, run: {session.hint(f'start {vmid}')}"
+    )
+
+
+def _order(context: CommandContext, source: _Source | None) -> dict[str, Any]:
+    """Return the fields of the service's Order."""
+    given = {name: str(context[name]) for name in ("name", "memory", "cores") if context[name]}
+    given |= {key: value for key, value, flag in (("onboot", "1", "onboot"), ("kvm", "0", "emulate")) if context[flag]}
+    disks = list(context["disk"] or ())
+    if source is not None:
+        needed = -(-source.size >> 20) << 20
+        disks = disks or [("local", needed)]
+        if disks[0][1] < needed:
+            raise UsageError(f"the image needs a disk of {format_size(needed)}", "increase the size in --disk")
+    return {
+        "keys": (_DEMO if context["demo"] else _DEFAULTS) | given,
+        "disks": disks,
+        "cdrom": context["cdrom"] or "",
+        "cards": [f"bridge={card}" for card in context["net"] or ()],
+    }
+
+
+def _examine(path: str) -> _Source:
+    """Describe an image. One that refers to other files is refused: they could be any files of this host."""
+    path = str(Path(path).resolve(strict=True))
+    info = json.loads(run_program("qemu-img", "info", "--output=json", path))
+    details = info.get("format-specific", {}).get("data", {})
+    others = [one["filename"] for one in details.get("extents", ()) if one["filename"] != path]
+    if "backing-filename" in info or "data-file" in details or others:
+        raise UsageError(f"{path} refers to other files", "if you trust it, first merge them with `qemu-img convert`")
+    return _Source(path, info["format"], info["virtual-size"])
+
+
+async def _import(session: Session, source: _Source, vmid: int, disk: dict[str, Any]) -> None:
+    """Write an image with this user's own permissions, so that nobody can make the service read a file."""
+    try:
+        if not os.access(disk["path"], os.W_OK):
+            raise Denied(f"cannot write to {disk['path']}", "run the command as root")
+        formats = "-f", source.format, "-O", disk["format"]
+        with pin_image(Path(disk["path"]), disk["format"], device=disk["device"]) as target:
+            run_program("qemu-img", "convert", "-n", "-t", "writeback", *formats, source.path, target)
+    except (ClientError, OSError, KeyboardInterrupt):
+        with suppress(ClientError):
+            guest = await session.guest(vmid)
+            await session.ask(guest.node, "destroy", quiet=True, vmid=vmid, revision=guest.revision)
+        raise
+    if not session.context["demo"]:
+        session.steps(f"imported {source.path}: {format_size(source.size)}")
+
+
+@command
+async def destroy(session: Session) -> int:
+    guest = await session.guest()
+    await session.exchange()
+    name = f" ({guest.keys['name'][:128]!r})" if "name" in guest.keys else ""
+    confirm(f"Destroy guest {guest.vmid}{name} and all its disks? (yes/no)", session.context["yes"])
+    done = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
+    for node in done["copies"]:
+        try:
+            await session.ask(node, "remove-copy", vmid=guest.vmid)
+        except ClientError as error:
+            session.steps.warn(f"the copy on {node} remains: {error.message}")
+    return session.finish({"id": guest.vmid, "node": guest.node}, f"destroyed guest {guest.vmid}")
+
+
+@command
+async def next_id(session: Session) -> int:
+    reserve = not session.context["dry-run"]
+    if reserve:
+        await require_own_management(session.cluster)
+    vmid = await numbers.next_number(session.cluster, reserve=reserve)
+    session.context.print_answer({"id": vmid, "reserved_s": numbers.RESERVATION if reserve else 0}, lambda: str(vmid))
+    return 0

@@ -1,0 +1,92 @@
+"""`guest list`, `status` and `log`."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from clusterd.cli.output import format_size, printable
+from clusterd.client import NotFound
+from guests.cli.session import Session, command
+from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, read_overview
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+    from rich.text import Text
+
+
+@command
+async def list_guests(session: Session) -> int:
+    await session.catch_up()
+    rows = (await read_overview(session.cluster)).guests
+    empty = "There are no guests. To create one, run: clusterctl guest create"
+    session.context.print_answer({"guests": rows}, lambda: _table(rows) if rows else empty)
+    return 0
+
+
+@command
+async def status(session: Session) -> int:
+    guest = await session.guest()
+    row = next((one for one in (await read_overview(session.cluster)).guests if one["id"] == guest.vmid), None)
+    if row is None:
+        raise NotFound(f"guest {guest.vmid} has just been removed")
+
+    def human() -> RenderableType:
+        from clusterd.cli.render import facts, format_age
+
+        patience = row["patience_s"]
+        return facts(
+            ("Guest", printable(f"{row['id']} ({row['name']})")),
+            ("Node", row["node"]),
+            ("State", _state(row)),
+            *([("On this node for", format_age(time.time() - row["since"]))] if row["since"] else []),
+            *((label, printable(text)) for label, text in describe_hardware(guest.keys)),
+            ("Start at boot", "yes" if row["onboot"] else "no"),
+            ("Protected", f"yes, with a patience of {patience} s" if patience else "no"),
+            *(("Copy", printable(_describe_copy(copy))) for copy in row["copies"]),
+            ("File", guest.path),
+        )
+
+    session.context.print_answer({**row, "path": guest.path, "config": guest.keys}, human)
+    return 0
+
+
+@command
+async def log(session: Session) -> int:
+    guest, found = await session.ask_owner("log", lines=session.context["lines"])
+    text = "\n".join(map(printable, found["lines"])) or f"Guest {guest.vmid} has no log on {guest.node}."
+    session.context.print_answer({"id": guest.vmid, "node": guest.node, "lines": found["lines"]}, lambda: text)
+    return 0
+
+
+def _table(rows: list[GuestRow]) -> RenderableType:
+    from clusterd.cli.render import new_table
+
+    left = [(name, "left") for name in ("Name", "Node", "State")]
+    table = new_table(("ID", "right"), *left, ("Memory", "right"), ("Options", "left"))
+    for row in rows:
+        options = [*(["onboot"] if row["onboot"] else []), *(["protected"] if row["patience_s"] else [])]
+        options += [f"copy on {copy['node']}" for copy in row["copies"]]
+        memory = format_size(row["memory_mib"] << 20) if row["memory_mib"] else "-"
+        table.add_row(
+            str(row["id"]), printable(row["name"]), row["node"], _state(row), memory, printable(", ".join(options))
+        )
+    return table
+
+
+def _state(row: GuestRow) -> Text:
+    from rich.text import Text
+
+    from clusterd.cli.render import BAD, GOOD
+
+    style = {"running": GOOD, "stopped": "", None: BAD, "undecided": BAD}.get(row["state"], "yellow")
+    return Text.assemble(
+        (printable(describe_state(row)), style), printable(f": {row['detail']}") if row["detail"] else ""
+    )
+
+
+def _describe_copy(copy: CopyRow) -> str:
+    from clusterd.cli.render import format_age
+
+    age = f"{format_age(time.time() - copy['time'])} old" if copy["time"] else "age unknown"
+    return f"on {copy['node']}, {age}" + (f", every {format_age(copy['every_s'])}" if copy["every_s"] else "")

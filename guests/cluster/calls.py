@@ -1,0 +1,227 @@
+"""Lets commands and services call the service of any node, through one closed process group of clusterd.
+
+The daemon admits only users who may change the cluster, and encrypts the messages. It also reports when a process or
+its node is gone, so a call needs no timeout once it has been accepted.
+
+Each message is msgpack: [VERSION, id of the call, id of the called node, sent by the caller, kind, fields]. The caller
+sends `request`, and the service answers `accepted`. Then both may send other kinds, until the service sends `done` or
+`error`, or the caller sends `cancel`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgpack
+
+from clusterd.client import AsyncClient, ClientError, Failed, OutcomeUnknown
+from clusterd.client.errors import from_wire
+from guests.cluster.problems import START_HINT
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import GroupEvent, Node
+
+GROUP = "clusterd-guests"
+VERSION = 1
+ACCEPT_TIMEOUT = 10.0
+_STARTING = 3.0  # seconds to wait for a service that may be starting or restarting
+_MAX_WAITING = 1000  # messages of one call that nobody has read
+_MAX_CALLS = 1000
+
+Member = tuple[int, int]
+"""A node's id and a process id."""
+
+
+class ContactLost(OutcomeUnknown):
+    """The other side of a call has gone. Its operation may have been carried out, or may continue."""
+
+
+class Message(NamedTuple):
+    kind: str
+    fields: dict[str, Any]
+
+
+class Call:
+    """One side of a call.
+
+    node:      the id of the called node.
+    name:      a name for the other side, for messages.
+    peer:      the process on the other side; None until the service has accepted the call.
+    lost:      the other side has gone. Messages that it sent before can still be read.
+    cancelled: the caller has asked to abort the operation.
+    """
+
+    def __init__(self, exchange: Exchange, ident: bytes, node: int, name: str, peer: Member | None) -> None:
+        self._exchange = exchange
+        self.key = ident, peer is None
+        self.node, self.name, self.peer = node, name, peer
+        self.lost = self.cancelled = self.finished = False
+        self._inbox: deque[Message] = deque()
+        self._changed = asyncio.Event()
+
+    async def send(self, kind: str, **fields: Any) -> None:
+        """Send a message. If that fails, the call is lost."""
+        ident, is_caller = self.key
+        try:
+            await self._exchange.cluster.send_group(
+                GROUP, [msgpack.packb([VERSION, ident, self.node, is_caller, kind, fields])]
+            )
+        except ClientError:
+            self.on_lost()
+
+    def poll(self) -> Message | None:
+        """Return the next message, or None. Raises the other side's error, and ContactLost."""
+        if self._inbox:
+            message = self._inbox.popleft()
+            if message.kind == "error":
+                raise from_wire(message.fields)
+            return message
+        if self.lost:
+            raise ContactLost(f"lost contact with {self.name}", "run `clusterctl guest list` to see the outcome")
+        return None
+
+    async def receive(self) -> Message:
+        """Wait for the next message. See `poll`."""
+        while (message := self.poll()) is None:
+            self._changed.clear()
+            await self._changed.wait()
+        return message
+
+    async def expect(self, kind: str) -> dict[str, Any]:
+        """Wait for a message of this kind and return its fields. Other kinds are skipped, because they may be newer."""
+        while (message := await self.receive()).kind != kind:
+            if message.kind in ("done", "cancel"):
+                raise Failed(f"{self.name} has ended the operation")
+        return message.fields
+
+    def on_message(self, message: Message) -> None:
+        self.cancelled |= message.kind == "cancel"
+        self.finished |= message.kind in ("done", "error")
+        if len(self._inbox) < _MAX_WAITING or self.finished:
+            self._inbox.append(message)
+        self._changed.set()
+
+    def on_lost(self) -> None:
+        self.lost = True
+        self._changed.set()
+
+
+class Exchange:
+    """This process's membership in the group, and its calls.
+
+    on_request: called with each new call to this node and the fields of its request; None in a command.
+    """
+
+    def __init__(self, cluster: AsyncClient, on_request: Callable[[Call, dict[str, Any]], None] | None = None) -> None:
+        self.cluster = cluster
+        self.joined = asyncio.Event()
+        self._on_request = on_request
+        self._calls: dict[tuple[bytes, bool], Call] = {}
+        self._members: set[Member] = set()
+        self._members_changed = asyncio.Event()
+        self._me: Member = (0, 0)
+
+    async def follow(self) -> None:
+        """Join the group and deliver its messages. Ends only with a ClientError, after which all calls are lost."""
+        try:
+            node = (await self.cluster.connect()).node_id
+            async with aclosing(self.cluster.join_group(GROUP)) as events:
+                async for event in events:
+                    if not self.joined.is_set() and event["change"]:
+                        self._me = node, next(pid for at, pid, _ in event["change"]["joined"] if at == node)
+                        self.joined.set()
+                    self._on_event(event)
+        finally:
+            self.joined.clear()
+            for call in self._calls.values():
+                call.on_lost()
+
+    @asynccontextmanager
+    async def call(self, node: Node, operation: str, user: str = "", /, **arguments: Any) -> AsyncIterator[Call]:
+        """Call a node's service. If the block ends before the operation, the operation is cancelled.
+
+        user: who has asked for the operation, for the cluster log.
+        Raises Failed if the service is not running, and ContactLost.
+        """
+        name = node["name"]
+        if not node["online"]:
+            raise Failed(f"{name} is offline")
+        try:
+            async with asyncio.timeout(_STARTING):
+                while not any(
+                    at == node["id"] for at, _ in self._members - (set() if self._on_request else {self._me})
+                ):
+                    self._members_changed.clear()
+                    await self._members_changed.wait()
+        except TimeoutError:
+            raise Failed(f"clusterd-guests is not running on {name}", f"on {name}, run `{START_HINT}`") from None
+        call = Call(self, os.urandom(16), node["id"], f"clusterd-guests on {name}", None)
+        self._calls[call.key] = call
+        try:
+            await call.send("request", operation=operation, arguments=arguments, user=user)
+            try:
+                await asyncio.wait_for(call.expect("accepted"), ACCEPT_TIMEOUT)
+            except TimeoutError:
+                raise ContactLost(f"{call.name} does not respond", f"on {name}, run `{START_HINT}`") from None
+            yield call
+        finally:
+            del self._calls[call.key]
+            if not call.finished:
+                await call.send("cancel")
+
+    async def ask(self, node: Node, operation: str, /, **arguments: Any) -> dict[str, Any]:
+        """Call a node's service and return the result. See `call`."""
+        async with self.call(node, operation, **arguments) as call:
+            return await call.expect("done")
+
+    def forget(self, call: Call) -> None:
+        """Remove a call that this service has answered."""
+        del self._calls[call.key]
+
+    def _on_event(self, event: GroupEvent) -> None:
+        for node, pid, data in event["messages"]:
+            with suppress(ValueError, TypeError):  # not a message of this version
+                version, ident, called, by_caller, kind, fields = msgpack.unpackb(data)
+                if version == VERSION and isinstance(ident, bytes) and isinstance(fields, dict):
+                    self._on_message((node, pid), (ident, not by_caller), called, Message(str(kind), fields))
+        if event["change"]:
+            self._members = {(node, pid) for node, pid in event["change"]["members"]}
+            self._members_changed.set()
+            nodes = {node for node, _ in self._members}
+            for call in self._calls.values():
+                if call.peer not in self._members if call.peer else call.node not in nodes:
+                    call.on_lost()
+
+    def _on_message(self, sender: Member, key: tuple[bytes, bool], called: int, message: Message) -> None:
+        call = self._calls.get(key)
+        if call is not None:
+            if call.peer is None and sender[0] == call.node:
+                call.peer = sender
+            if sender == call.peer and not call.lost and not call.finished:
+                call.on_message(message)
+        elif message.kind == "request" and called == self._me[0] and not key[1]:
+            if self._on_request is None or len(self._calls) >= _MAX_CALLS:
+                return
+            call = self._calls[key] = Call(self, key[0], called, "the other node", sender)
+            self._on_request(call, message.fields)
+
+
+@asynccontextmanager
+async def open_exchange(cluster: AsyncClient) -> AsyncIterator[Exchange]:
+    """Join the group for the duration of a command. Raises Denied and NoDaemon."""
+    exchange = Exchange(cluster)
+    following, joining = asyncio.create_task(exchange.follow()), asyncio.create_task(exchange.joined.wait())
+    try:
+        await asyncio.wait((following, joining), return_when=asyncio.FIRST_COMPLETED)
+        if following.done():
+            following.result()
+        yield exchange
+    finally:
+        for task in (following, joining):
+            task.cancel()
+        await asyncio.gather(following, joining, return_exceptions=True)

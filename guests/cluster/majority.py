@@ -1,0 +1,29 @@
+"""Distinguishes a majority from a quorum. With some options, two parts of a cluster can both have the latter."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterd.client import NoQuorum
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Quorum, Status
+
+
+def configured_votes(status: Status) -> int:
+    """Return the votes of all nodes and of the arbiter, regardless of options and of `clusterctl expected`."""
+    device = status.get("qdevice")
+    return sum(node["votes"] for node in status["nodes"]) + (device["votes"] if device else 0)
+
+
+def has_majority(verdict: Quorum, configured: int) -> bool:
+    """Return True for a verdict that no other part of the cluster can have at the same time."""
+    return verdict["quorate"] and "Forced" not in verdict["flags"] and 2 * verdict["votes"]["total"] > configured
+
+
+def require_majority(status: Status, what: str, hint: str = "") -> None:
+    """Raise NoQuorum unless this node is part of a majority. what: the thing that needs it."""
+    votes = configured_votes(status)
+    if not has_majority(status["quorum"], votes):
+        present = status["quorum"]["votes"]["total"]
+        raise NoQuorum(f"{what} needs quorum with more than half of all {votes} votes; {present} are present", hint)

@@ -1,0 +1,61 @@
+"""Chooses and reserves the numbers of new guests.
+
+The tree refuses a second guest with the same number. A script that asks for a number first and creates the guest later
+also needs to know that nobody else receives that number. The file PATH lists such numbers, each with the Unix time at
+which its reservation ends.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from contextlib import suppress
+
+from clusterd.client import AsyncClient, Conflict, LimitExceeded
+from clusterd.config import datacenter
+from guests.cluster.tree import Change, catch_up, read_files
+from guests.config.options import read_number_range
+
+PATH = "reserved-ids"
+RESERVATION = 3600
+"""Seconds for which a number stays reserved, unless a guest gets it earlier."""
+
+
+async def used_numbers(cluster: AsyncClient) -> set[int]:
+    """Return the numbers of all virtual machines and containers."""
+    return set(map(int, json.loads((await cluster.special(".vmlist"))["text"]).get("ids", {})))
+
+
+async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
+    """Return the lowest number in the range of datacenter.cfg that is neither used nor reserved.
+
+    Raises LimitExceeded if there is none, ConfigRefused, and the errors of a write.
+    """
+    while True:
+        await catch_up(cluster)
+        files, now = await read_files(cluster, [PATH, datacenter.PATH]), time.time()
+        used = await used_numbers(cluster)
+        lines = re.findall(r"^(\d{1,10}) (\d{1,12})$", files[PATH].text, re.M | re.ASCII)
+        reserved = {int(vmid): int(until) for vmid, until in lines if int(until) > now and int(vmid) not in used}
+        numbers = read_number_range(files[datacenter.PATH].text)
+        vmid = next((one for one in numbers if one not in used and one not in reserved), None)
+        if vmid is None:
+            text = f"all guest numbers from {numbers.start} to {numbers.stop - 1} are used or reserved"
+            raise LimitExceeded(text, f"change next-id in {datacenter.PATH}, or choose a number yourself")
+        if not reserve:
+            return vmid
+        reserved[vmid] = int(now) + RESERVATION
+        change = Change()
+        change.write(PATH, files[PATH], "".join(f"{one} {until}\n" for one, until in sorted(reserved.items())))
+        with suppress(Conflict):
+            await change.commit(cluster)
+            return vmid
+
+
+async def plan_release(cluster: AsyncClient, vmid: int) -> Change:
+    """Return the change that ends a number's reservation. It fails if anyone reserves a number meanwhile."""
+    file = (await read_files(cluster, [PATH]))[PATH]
+    change = Change()
+    change.write(PATH, file, "".join(line for line in file.text.splitlines(True) if not line.startswith(f"{vmid} ")))
+    return change

@@ -1,0 +1,143 @@
+"""Describes all guests of the cluster, from their files and the nodes' reports. Needs no quorum."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
+
+from clusterd.client import AsyncClient, Conflict
+from clusterd.host import proxmox
+from guests.cluster import reports, tree
+from guests.cluster.reports import GuestState, Report
+from guests.config import jobs
+from guests.config.devices import CARD_KEY, DISK_KEY
+from guests.config.guest_file import is_set, memory_of
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
+
+_PROXMOX_VALUE = "kv/version-info"  # Proxmox VE's pvestatd publishes it on each of its nodes
+
+
+class CopyRow(TypedDict):
+    """A job that copies a guest's local disks.
+
+    every_s: None if the job's schedule is not supported.
+    time:    the moment that the copy shows, in Unix seconds; None if there is no copy, or its node does not report.
+    """
+
+    job: str
+    node: str
+    every_s: int | None
+    time: int | None
+
+
+class GuestRow(TypedDict):
+    """A guest, as `clusterctl guest list --json` prints it.
+
+    state:      see guests/cluster/reports.py; None if the guest's node is offline or its service is not running.
+    peer:       the other node of a migration.
+    detail:     the progress of an operation, or the reason for the state.
+    since:      Unix time at which the guest started on its node.
+    patience_s: see guests/config/protection.py; None if the guest is not protected.
+    """
+
+    id: int
+    name: str
+    node: str
+    state: str | None
+    peer: str | None
+    detail: str | None
+    since: int | None
+    memory_mib: int | None
+    onboot: bool
+    patience_s: int | None
+    copies: list[CopyRow]
+
+
+class Overview(NamedTuple):
+    """The guests sorted by number, the nodes, and the reports of the nodes whose services are running."""
+
+    guests: list[GuestRow]
+    nodes: list[Node]
+    reports: dict[str, Report]
+
+
+async def read_reports(cluster: AsyncClient) -> dict[str, Report]:
+    nodes = (await cluster.nodes())["nodes"]
+    return reports.current_reports((await cluster.values(reports.KEY))["values"], nodes, time.time())
+
+
+async def read_overview(cluster: AsyncClient) -> Overview:
+    nodes, reported = (await cluster.nodes())["nodes"], await read_reports(cluster)
+    online = {node["name"] for node in nodes if node["online"]}
+    protections = await tree.read_protections(cluster)
+    copies: dict[int, list[CopyRow]] = {}
+    for job in jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text):
+        made = reported[job.target].copies.get(job.vmid) if job.target in reported else None
+        copies.setdefault(job.vmid, []).append(
+            {"job": job.name, "node": job.target, "every_s": job.every, "time": made}
+        )
+    rows: list[GuestRow] = []
+    for guest in await tree.read_guests(cluster, await tree.read_owners(cluster)):
+        keys, state = guest.keys, _state_of(guest, reported, online)
+        rows.append(
+            {
+                "id": guest.vmid,
+                "name": keys.get("name", f"vm{guest.vmid}")[:128],
+                "node": guest.node,
+                "state": state.state or None,
+                "peer": state.peer or None,
+                "detail": state.detail or None,
+                "since": state.since or None,
+                "memory_mib": memory_of(keys),
+                "onboot": is_set(keys, "onboot"),
+                "patience_s": protections[guest.vmid].patience if guest.vmid in protections else None,
+                "copies": copies.get(guest.vmid, []),
+            }
+        )
+    return Overview(rows, nodes, reported)
+
+
+def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) -> GuestState:
+    """Return the state that the owner reports, else that of a migration's target, else the reason why it is unknown."""
+    if guest.node in reported:
+        return reported[guest.node].guests.get(guest.vmid, GuestState())
+    for report in reported.values():
+        if (state := report.guests.get(guest.vmid)) and state.peer == guest.node:
+            return state
+    why = f"clusterd-guests is not running on {guest.node}" if guest.node in online else f"{guest.node} is offline"
+    return GuestState("", detail=why)
+
+
+def describe_state(row: GuestRow) -> str:
+    """Return a guest's state in words, such as `moving to hp2`."""
+    word = {"moving": "to", "arriving": "from"}.get(row["state"] or "")
+    return f"{row['state']} {word} {row['peer']}" if word else row["state"] or "unknown"
+
+
+async def require_own_management(cluster: AsyncClient) -> None:
+    """Raise Conflict if Proxmox VE manages the guests of this cluster. Two managers could start a guest twice."""
+    if reason := await find_other_manager(cluster):
+        raise Conflict(reason, "use its `qm` or its web interface")
+
+
+async def find_other_manager(cluster: AsyncClient) -> str:
+    """Return a sentence if Proxmox VE runs on any node, otherwise ""."""
+    names = {node["name"] for node in (await cluster.nodes())["nodes"]}
+    managed = [value["node"] for value in (await cluster.values(_PROXMOX_VALUE))["values"] if value["node"] in names]
+    if managed or proxmox.is_installed():
+        return f"Proxmox VE runs on {', '.join(managed) or 'this node'} and manages the guests"
+    return ""
+
+
+def describe_hardware(keys: dict[str, str]) -> list[tuple[str, str]]:
+    """Return labels and values for a guest's memory, processors, disks and network cards."""
+    memory = memory_of(keys)
+    processors = keys.get("cores", "1") + (f" x {keys['sockets']}" if keys.get("sockets", "1") != "1" else "")
+    return [
+        ("Memory", f"{memory} MiB" if memory else "invalid"),
+        ("Processors", processors + ("" if is_set({"kvm": "1", **keys}, "kvm") else ", emulated")),
+        *((f"Disk {key}", value) for key, value in keys.items() if DISK_KEY.fullmatch(key)),
+        *((f"Network {key}", value) for key, value in keys.items() if CARD_KEY.fullmatch(key)),
+    ]

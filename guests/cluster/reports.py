@@ -1,0 +1,87 @@
+"""Defines the report in which each node's service publishes the states of its guests, as a status value.
+
+States are derived from processes and never stored. `clusterctl status` loads this module, so its imports are light.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node, StatusValue
+
+KEY = "clusterd-guests"
+INTERVAL = 10.0
+"""Seconds after which a report is repeated."""
+MAX_AGE = 3.5 * INTERVAL
+_MAX_TROUBLES, _MAX_TEXT = 12, 300  # a report must fit into one status value
+
+State = Literal["running", "stopped", "paused", "starting", "moving", "arriving", "undecided"]
+
+
+class GuestState(NamedTuple):
+    """The state of a guest on one node.
+
+    since:  Unix time at which the guest started on this node; 0 if it is stopped.
+    peer:   the other node of a migration.
+    detail: the progress of an operation, or the reason for a pause.
+    """
+
+    state: str = "stopped"
+    since: int = 0
+    peer: str = ""
+    detail: str = ""
+
+
+class Trouble(NamedTuple):
+    """Something that needs attention. severity: error or warning."""
+
+    severity: str
+    text: str
+    fix: str = ""
+
+
+class Report(NamedTuple):
+    """The report of one node.
+
+    time:   when it was created, in Unix seconds.
+    memory: MiB that are available for more guests.
+    guests: the guests that are not simply stopped.
+    copies: guest -> the Unix time of the copy of its disks that this node keeps.
+    """
+
+    time: int
+    memory: int
+    guests: dict[int, GuestState]
+    copies: dict[int, int]
+    troubles: list[Trouble]
+
+    def encode(self) -> bytes:
+        troubles = [[text[:_MAX_TEXT] for text in one] for one in self.troubles[:_MAX_TROUBLES]]
+        guests = {vmid: one if one.peer or one.detail else one[:2] for vmid, one in self.guests.items()}
+        return json.dumps({**self._asdict(), "guests": guests, "troubles": troubles}, separators=(",", ":")).encode()
+
+
+def decode_report(data: bytes) -> Report | None:
+    """Return a report, or None if its format is unknown."""
+    with suppress(ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
+        found = json.loads(data)
+        guests = {int(vmid): GuestState(*fields[:4]) for vmid, fields in found["guests"].items()}
+        return Report(
+            int(found["time"]),
+            int(found["memory"]),
+            {vmid: GuestState(str(a), int(b), str(c), str(d)) for vmid, (a, b, c, d) in guests.items()},
+            {int(vmid): int(time) for vmid, time in found["copies"].items()},
+            [Trouble(*map(str, fields[:3])) for fields in found["troubles"]],
+        )
+    return None
+
+
+def current_reports(values: Iterable[StatusValue], nodes: Iterable[Node], now: float) -> dict[str, Report]:
+    """Return the reports of the online nodes whose services are running, by node name. now: Unix time."""
+    online = {node["name"] for node in nodes if node["online"]}
+    fresh = (value for value in values if value["node"] in online and now - value["time"] < MAX_AGE)
+    return {value["node"]: report for value in fresh if (report := decode_report(value["data"]))}

@@ -1,0 +1,228 @@
+"""Finds guests in the tree, and changes their owners.
+
+A guest belongs to the node whose directory holds its file. Every start and every change of owner is a transaction on
+condition of the file's revision, so of several attempts that rely on the same revision, at most one succeeds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from clusterd.client import AsyncClient, ClientError, NotFound
+from guests.cluster.majority import require_majority
+from guests.config import jobs, storage
+from guests.config.guest_file import guest_path, read_keys
+from guests.config.protection import FOLDER, Protection, parse_protection, protection_path
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
+
+_BATCH = 100  # files per request
+_RETRY = 0.1  # seconds between attempts while the outcome cannot be known
+
+
+class File(NamedTuple):
+    """The content of a file. A missing file is empty and has the revision 0."""
+
+    text: str = ""
+    revision: int = 0
+
+
+class Guest(NamedTuple):
+    """A guest's file at one revision. node: the name of its owner."""
+
+    vmid: int
+    node: str
+    revision: int
+    text: str = ""
+
+    @property
+    def path(self) -> str:
+        return guest_path(self.node, self.vmid)
+
+    @property
+    def keys(self) -> dict[str, str]:
+        return read_keys(self.text)
+
+
+@dataclass(slots=True)
+class Change:
+    """The parts of a transaction, and the revisions on which it depends."""
+
+    parts: list[dict[str, Any]] = field(default_factory=list)
+    conditions: dict[str, int] = field(default_factory=dict)
+
+    def write(self, path: str, old: File, text: str) -> None:
+        """Add the replacement of a file, on condition of its revision. An empty text removes the file."""
+        self.conditions[path] = old.revision
+        if text == old.text:
+            return
+        if not text:
+            self.parts.append({"op": "rm", "path": path})
+            return
+        if folder := path.rpartition("/")[0]:
+            self.parts.append({"op": "mkdir", "path": folder, "parents": True})
+        self.parts.append({"op": "put", "path": path, "data": text.encode()})
+
+    async def commit(self, cluster: AsyncClient) -> None:
+        """Make the change. Raises Conflict if a condition is not met, and the other errors of a write."""
+        if len(self.parts) == 1 and self.conditions.keys() == {path := self.parts[0]["path"]}:
+            await cluster.transaction([{**self.parts[0], "revision": self.conditions[path]}])  # see `prepare_store`
+        elif self.parts:
+            await cluster.transaction(self.parts, self.conditions)
+
+
+async def prepare_store(cluster: AsyncClient, node: str) -> None:
+    """Create a node's directory for guests, in a transaction. Raises ClientError.
+
+    A store accepts its first transaction of several parts only while all nodes are online. A takeover must not be it.
+    """
+    folders = f"nodes/{node}", f"nodes/{node}/qemu-server"
+    await cluster.transaction([{"op": "mkdir", "path": path, "parents": True} for path in folders])
+
+
+def parse_owners(vmlist: str) -> dict[int, str]:
+    """Return the owner of each virtual machine, from the text of the special file `.vmlist`."""
+    listed = json.loads(vmlist).get("ids", {})
+    return {int(vmid): guest["node"] for vmid, guest in listed.items() if guest["type"] == "qemu"}
+
+
+async def read_owners(cluster: AsyncClient) -> dict[int, str]:
+    return parse_owners((await cluster.special(".vmlist"))["text"])
+
+
+async def read_files(cluster: AsyncClient, paths: Iterable[str]) -> dict[str, File]:
+    """Return the files as this node has them, including missing ones."""
+    wanted = list(paths)
+    found = dict.fromkeys(wanted, File())
+    for start in range(0, len(wanted), _BATCH):
+        for one in (await cluster.files(wanted[start : start + _BATCH]))["files"]:
+            found[one["path"]] = File(one["data"].decode(errors="replace"), one["revision"])
+    return found
+
+
+async def read_file(cluster: AsyncClient, path: str) -> File:
+    return (await read_files(cluster, [path]))[path]
+
+
+async def catch_up(cluster: AsyncClient) -> None:
+    """Wait until this node has every change that any node has acknowledged. Raises NoQuorum and Timeout."""
+    await cluster.files([storage.PATH], linearizable=True)
+
+
+async def read_guests(cluster: AsyncClient, owners: dict[int, str]) -> list[Guest]:
+    """Return the files of these guests, without those that have just moved."""
+    files = await read_files(cluster, (guest_path(node, vmid) for vmid, node in owners.items()))
+    found = ((vmid, node, files[guest_path(node, vmid)]) for vmid, node in sorted(owners.items()))
+    return [Guest(vmid, node, file.revision, file.text) for vmid, node, file in found if file.revision]
+
+
+async def find_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool = True) -> Guest | None:
+    """Return a guest, or None if it does not exist. Raises NoQuorum and Timeout if the read is linearizable."""
+    if linearizable:
+        await catch_up(cluster)
+    while (node := (await read_owners(cluster)).get(vmid)) is not None:
+        if found := await read_guests(cluster, {vmid: node}):
+            return found[0]
+    return None
+
+
+async def require_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool = True) -> Guest:
+    """Return a guest. Raises NotFound, and the errors of `find_guest`."""
+    guest = await find_guest(cluster, vmid, linearizable=linearizable)
+    if guest is None:
+        raise NotFound(f"there is no guest {vmid}", "run `clusterctl guest list`")
+    return guest
+
+
+async def require_node(cluster: AsyncClient, name: str | None = None) -> Node:
+    """Return the node with this name, or this node. Raises NotFound."""
+    nodes = (await cluster.nodes())["nodes"]
+    for node in nodes:
+        if node["local"] if name is None else node["name"] == name:
+            return node
+    names = ", ".join(node["name"] for node in nodes)
+    raise NotFound(f"there is no node {name or 'for this host'}; the nodes are {names}")
+
+
+async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
+    """Return the marks of all protected guests."""
+    try:
+        paths = [entry["path"] for entry in (await cluster.ls(FOLDER))["entries"] if entry["type"] == "file"]
+    except NotFound:
+        return {}
+    found = {}
+    for path, file in (await read_files(cluster, paths)).items():
+        name = path.rpartition("/")[2]
+        if name.isascii() and name.isdigit() and (protection := parse_protection(file.text)):
+            found[int(name)] = protection
+    return found
+
+
+def touch(guest: Guest) -> Change:
+    """Return a change that gives the guest's file a new revision. It voids all attempts that rely on the old one."""
+    return Change([{"op": "touch", "path": guest.path}], {guest.path: guest.revision})
+
+
+async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
+    """Return the change that gives a guest to this node, together with its jobs and its protection."""
+    path, mark = guest_path(to["name"], guest.vmid), protection_path(guest.vmid)
+    change = Change(conditions={guest.path: guest.revision})
+    change.parts.append({"op": "mkdir", "path": path.rpartition("/")[0], "parents": True})
+    change.parts.append({"op": "mv", "path": guest.path, "to": path})
+    files = await read_files(cluster, [jobs.PATH, mark])
+    change.write(jobs.PATH, files[jobs.PATH], jobs.turn_jobs(files[jobs.PATH].text, guest.vmid, guest.node, to["name"]))
+    if (protection := parse_protection(files[mark].text)) and protection.node:
+        change.write(mark, files[mark], protection._replace(node=to["id"]).text)
+    return change
+
+
+async def decide(
+    cluster: AsyncClient,
+    guest: Guest,
+    plan: Callable[[], Awaitable[Change]],
+    on_doubt: Callable[[], None],
+    *,
+    contested: bool = True,
+) -> bool:
+    """Change a guest's file unless another change comes first. Wait until the outcome is known, however long it takes.
+
+    plan:      returns the change, from `touch` or `plan_move`. Called before each attempt.
+    on_doubt:  called whenever the outcome cannot be known yet.
+    contested: another node may be deciding too. Then only a majority counts: with `two_node`, both halves are quorate.
+    Return True if the guest belongs to this node afterwards. The old revision is void in any case.
+    """
+
+    async def read_position() -> tuple[str, str | None]:
+        """Return this node's name and its ring. An outcome counts only if both are the same before and after it."""
+        status = await cluster.status()
+        if contested:
+            require_majority(status, "a migration")
+        return status["node"]["name"], status["quorum"]["ring_id"]
+
+    while True:
+        with suppress(ClientError):
+            change, before = await plan(), await read_position()
+            await change.commit(cluster)
+            if await read_position() == before:
+                return guest.node == before[0] or any(part["op"] == "mv" for part in change.parts)
+        with suppress(ClientError):
+            before, now = await read_position(), await find_guest(cluster, guest.vmid)
+            if (now is None or now.revision != guest.revision) and await read_position() == before:
+                return now is not None and now.node == before[0]
+        on_doubt()
+        await asyncio.sleep(_RETRY)
+
+
+async def void(cluster: AsyncClient, guest: Guest, on_doubt: Callable[[], None], *, contested: bool = True) -> bool:
+    """Prevent every change that relies on this revision of a guest's file. See `decide`."""
+
+    async def plan() -> Change:
+        return touch(guest)
+
+    return await decide(cluster, guest, plan, on_doubt, contested=contested)

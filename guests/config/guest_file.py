@@ -1,0 +1,57 @@
+"""Reads and writes the lines of a guest's file, `nodes/NODE/qemu-server/VMID.conf`, without interpreting them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+
+from guests.config.syntax import parse_flag, parse_number, split_properties
+
+DEFAULT_MEMORY = 512  # MiB
+MAX_MEMORY = 1 << 24
+
+
+def guest_path(node: str, vmid: int) -> str:
+    return f"nodes/{node}/qemu-server/{vmid}.conf"
+
+
+def read_keys(text: str) -> dict[str, str]:
+    """Return the keys before the first section, such as a snapshot. A line without a colon is a key without value."""
+    keys = {}
+    for line in map(str.strip, text.splitlines()):
+        if line.startswith("["):
+            break
+        if line and not line.startswith("#"):
+            key, _, value = line.partition(":")
+            keys[key] = value.strip()
+    return keys
+
+
+def format_keys(keys: Mapping[str, object]) -> str:
+    return "".join(f"{key}: {value}\n" for key, value in sorted(keys.items()))
+
+
+def snapshot_names(text: str) -> list[str]:
+    """Return the names of the file's sections, except those that Proxmox VE uses for other purposes."""
+    names = re.findall(r"^\[([^\]\n]+)\]", text, re.M)
+    return [name for name in names if name != "PENDING" and not name.startswith("special:")]
+
+
+def is_set(keys: Mapping[str, str], key: str) -> bool:
+    """Return True if a key such as `onboot` is on. An invalid value counts as off."""
+    with suppress(ValueError):
+        return parse_flag(keys.get(key, "0"))
+    return False
+
+
+def parse_memory(text: str) -> int:
+    """Return the value of the key `memory` in MiB. Raises ValueError."""
+    return parse_number(split_properties(text, "current").get("current", ""), 16, MAX_MEMORY)
+
+
+def memory_of(keys: Mapping[str, str]) -> int | None:
+    """Return a guest's memory in MiB, or None if the value is invalid."""
+    with suppress(ValueError):
+        return parse_memory(keys.get("memory", str(DEFAULT_MEMORY)))
+    return None

@@ -1,0 +1,44 @@
+"""Reads and writes `ha/guests/VMID`, the file that marks a guest for automatic restart.
+
+Proxmox VE's ha/resources.cfg is not used: its entries would protect guests whose conditions nobody has checked.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from guests.config.guest_file import format_keys, read_keys
+from guests.config.syntax import parse_number
+
+FOLDER = "ha/guests"
+DEFAULT_PATIENCE, MAX_PATIENCE = 10, 3600
+
+
+class Protection(NamedTuple):
+    """The mark of a protected guest.
+
+    patience: seconds for which the guest survives, paused, on a node without quorum.
+    node:     the id of the node that has promised to kill the guest after that time, and keeps it running otherwise.
+              Only that node writes its id. 0 if the guest was stopped on purpose.
+    """
+
+    patience: int
+    node: int
+
+    @property
+    def text(self) -> str:
+        return format_keys(self._asdict())
+
+
+def protection_path(vmid: int) -> str:
+    return f"{FOLDER}/{vmid}"
+
+
+def parse_protection(text: str) -> Protection | None:
+    """Return the mark in a file, or None if the text is empty or invalid."""
+    keys = read_keys(text)
+    try:
+        patience = parse_number(keys.get("patience", ""), 1, MAX_PATIENCE)
+        return Protection(patience, parse_number(keys.get("node", ""), 0, 1 << 32))
+    except ValueError:
+        return None

@@ -1,0 +1,141 @@
+"""Parses storage.cfg, and finds the storage of a volume. Source: pvesm(1) of Proxmox VE."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+
+from clusterd.client import ConfigRefused
+from guests.config.devices import Disk
+from guests.config.syntax import Section, parse_flag, parse_sections, require_match
+
+PATH = "storage.cfg"
+_LOCAL = Section("dir", "local", {"path": "/var/lib/vz"})  # exists even if the file does not list it
+_MOUNTED = ("nfs", "cifs", "cephfs")
+_POOL = r"\w[\w.+/-]*"
+_FILE = re.compile(r"([1-9]\d{0,9})/\w[\w.-]{0,200}\.(raw|qcow2)|iso/\w[\w.+-]{0,200}\.(?:iso|img)", re.ASCII)
+_DEVICE = re.compile(r"vm-([1-9]\d{0,9})-[\w-]{1,80}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """A place for disks.
+
+    kind:    dir, which includes mounted file systems; lvm, lvmthin or zfspool.
+    place:   the directory, the volume group or the dataset.
+    pool:    the thin pool of lvmthin; otherwise "".
+    shared:  all nodes see the same volumes.
+    mount:   a directory on which a file system must be mounted before the storage is used; otherwise "".
+    """
+
+    name: str
+    kind: str
+    place: str
+    pool: str = ""
+    shared: bool = False
+    mount: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """A disk image or a block device.
+
+    name:   its name in the storage, such as `100/vm-100-disk-0.qcow2` or `vm-100-disk-0`.
+    owner:  the number of the guest for which it was created; 0 for the image of a CD.
+    format: raw or qcow2.
+    """
+
+    storage: Storage
+    name: str
+    owner: int
+    format: str
+
+    def __str__(self) -> str:
+        return f"{self.storage.name}:{self.name}"
+
+    def variant(self, suffix: str) -> Volume:
+        """Return a volume beside this one. No guest's file can refer to it."""
+        return replace(self, name=f"{self.name}.{suffix}")
+
+
+class Storages:
+    """The storages that one node can use. A section is interpreted only when a guest needs it."""
+
+    def __init__(self, text: str, node: str) -> None:
+        self._sections = {section.name: section for section in (_LOCAL, *parse_sections(text))}
+        self._node = node
+
+    def find(self, name: str) -> Storage:
+        """Return a storage. Raises ConfigRefused."""
+        section = self._sections.get(name)
+        try:
+            if section is None:
+                raise ValueError(f"there is no such storage; there are {', '.join(self._sections)}")
+            if parse_flag(section.values.get("disable", "0")):
+                raise ValueError("it is disabled")
+            if self._node not in section.values.get("nodes", self._node).split(","):
+                raise ValueError(f"its list of nodes does not include {self._node}")
+            return _parse_storage(section)
+        except ValueError as error:
+            raise ConfigRefused(f"{PATH}: {name[:80]}: {error}") from None
+
+    def volume(self, text: str) -> Volume:
+        """Return the volume `STORAGE:NAME`. Raises ConfigRefused."""
+        storage_name, _, name = text.partition(":")
+        storage = self.find(storage_name)
+        if storage.kind == "dir" and (found := _FILE.fullmatch(name)):
+            return Volume(storage, name, int(found[1] or 0), found[2] or "raw")
+        if storage.kind != "dir" and (found := _DEVICE.fullmatch(name)):
+            return Volume(storage, name, int(found[1]), "raw")
+        kinds = "templates, linked clones and formats other than raw and qcow2 are not supported"
+        raise ConfigRefused(f"the volume {text[:120]} cannot be used: {kinds}")
+
+    def volumes(self, disks: Iterable[Disk]) -> dict[str, Volume]:
+        """Return the volume of each disk that has one, by the disk's key. Raises ConfigRefused with that key."""
+        found = {}
+        for disk in filter(lambda disk: disk.volume, disks):
+            try:
+                found[disk.key] = self.volume(disk.volume)
+            except ConfigRefused as error:
+                raise ConfigRefused(f"{disk.key}: {error.message}") from None
+        return found
+
+    def local_volumes(self, disks: Iterable[Disk]) -> dict[str, Volume]:
+        """Return the volumes that must be copied if their guest is to run on another node. See `volumes`."""
+        found = self.volumes(disks)
+        return {key: volume for key, volume in found.items() if volume.owner and not volume.storage.shared}
+
+    def new_volume(self, storage_name: str, vmid: int, number: int) -> Volume:
+        """Return a guest's disk with this number, named as in Proxmox VE. Raises ConfigRefused."""
+        name = f"vm-{vmid}-disk-{number}"
+        in_directory = self.find(storage_name).kind == "dir"
+        return self.volume(f"{storage_name}:{vmid}/{name}.qcow2" if in_directory else f"{storage_name}:{name}")
+
+
+def _parse_storage(section: Section) -> Storage:
+    kind, name, values = section
+
+    def read(key: str, pattern: str, default: str = "") -> str:
+        if not values.get(key, default):
+            raise ValueError(f"the key {key} is missing")
+        return require_match(pattern, values.get(key, default))
+
+    shared = parse_flag(values.get("shared", "0"))
+    if "content-dirs" in values:
+        raise ValueError("the key content-dirs is not supported")
+    if kind in _MOUNTED:
+        path = read("path", "/[ -~]*", f"/mnt/pve/{name}")
+        return Storage(name, "dir", path, shared=True, mount=path)
+    if kind == "dir":
+        path, mount = read("path", "/[ -~]*"), values.get("is_mountpoint", "0")
+        if not mount.startswith("/"):
+            mount = path if parse_flag(mount) else ""
+        return Storage(name, kind, path, shared=shared, mount=mount)
+    if kind == "lvm":
+        return Storage(name, kind, read("vgname", _POOL), shared=shared)
+    if kind == "lvmthin":
+        return Storage(name, kind, read("vgname", _POOL), pool=read("thinpool", _POOL))
+    if kind == "zfspool":
+        return Storage(name, kind, read("pool", _POOL))
+    raise ValueError(f"the type {kind} is not supported")

@@ -1,0 +1,1 @@
+"""Stops protected guests on a node without quorum, before other nodes restart them."""

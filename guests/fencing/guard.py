@@ -1,0 +1,87 @@
+"""The guard: pauses and kills the protected guests of a node that is not part of a majority (timing.py).
+
+It is a small process of its own, so that a restart of the service touches no guest. It uses signals, because QEMU's
+monitor may hang. Whenever it ends, systemd starts clusterd-guests-fence.service, which kills all protected guests.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, NoReturn
+
+from clusterd.client import Client, ClientError
+from clusterd.host import realtime
+from clusterd.host.systemd import Notifier
+from guests.cluster.majority import configured_votes, has_majority
+from guests.fencing.timing import Action, Silence
+from guests.qemu.places import Places, Process
+
+if TYPE_CHECKING:
+    from structlog.stdlib import BoundLogger
+
+UNIT = "clusterd-guests-guard.service"
+_INTERVAL = 0.1  # seconds between two questions to the daemon
+_TIMEOUT = 0.3  # seconds to wait for its answer
+_RECOUNT = 5.0  # seconds after which the configured votes are read again
+
+
+def boot_time() -> float:
+    """Return the seconds since boot, including suspend."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+class Guard:
+    """Applies this node's verdict to its protected guests."""
+
+    def __init__(self, cluster: Client, places: Places, log: BoundLogger) -> None:
+        self._cluster = cluster
+        self._places = places
+        self._log = log
+        self._silence = Silence(boot_time())
+        self._votes, self._counted = 0, ("", 0.0)  # the configured votes; the ring and the time of their count
+        self._killed: set[Process] = set()
+
+    def enforce(self) -> bool:
+        """Ask for the verdict once and act on it. Return False while a killed guest has not ended."""
+        asked = boot_time()
+        majority = self._ask_majority()
+        self._silence.on_answer(asked, boot_time(), majority)
+        for name, process, patience in self._places.protected():
+            action, is_paused = self._silence.judge(patience), process.is_paused()
+            if action is Action.KILL and process not in self._killed:
+                process.send(signal.SIGKILL)
+                self._killed.add(process)
+                self._log.warning(f"guest {name}: killed: no majority for {patience} s, so another node may start it")
+            elif action is Action.PAUSE and not is_paused and process not in self._killed:
+                process.send(signal.SIGSTOP)
+                self._log.warning(f"guest {name}: paused: this node is not part of a majority")
+            elif action is Action.RUN and is_paused:
+                process.send(signal.SIGCONT)
+                self._log.info(f"guest {name}: continues: this node is part of a majority again")
+        self._killed = {process for process in self._killed if process.exists()}
+        return not self._killed
+
+    def _ask_majority(self) -> bool:
+        with suppress(ClientError):
+            verdict = self._cluster.quorum()
+            ring, when = self._counted
+            if ring != verdict["ring_id"] or boot_time() > when + _RECOUNT:
+                self._votes = configured_votes(self._cluster.status())
+                self._counted = verdict["ring_id"] or "", boot_time()
+            return has_majority(verdict, self._votes)
+        return False
+
+
+def run_guard(socket: str, places: Places, log: BoundLogger) -> NoReturn:
+    """Guard until the process is killed."""
+    guard, notifier = Guard(Client(socket, timeout=_TIMEOUT, name="clusterd-guests"), places, log), Notifier()
+    if not places.in_lab:
+        realtime.schedule_realtime(log)
+        realtime.lock_memory(log)
+    notifier.ready("guarding the protected guests")
+    while True:
+        if guard.enforce():
+            notifier.alive()  # otherwise, systemd soon starts the fence unit
+        time.sleep(_INTERVAL)

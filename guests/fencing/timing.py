@@ -1,0 +1,105 @@
+"""Decides when a node kills its protected guests, and when other nodes may restart them. No I/O.
+
+Let T be the last moment at which the owner knew that it was part of a majority, and P the guest's patience:
+
+    T            the guard pauses the guest; it continues if the majority returns in time
+    T + P        the guard kills it
+    T + P + 5    systemd kills a guard that hangs, or whose guests have not ended; it may wait 3 s for that
+    T + P + 13   the fence unit has killed the guests, or it reboots the host
+    T + P + 23   the hardware watchdog has reset a host whose systemd or kernel hangs
+    T + P + 25   the earliest restart elsewhere
+
+A majority forms without a node only after that node's verdict has ended (docs/quorum.md, "A verdict is a lease"). So
+the other nodes count from the moment at which they have a majority without the owner.
+
+Times are seconds on CLOCK_BOOTTIME, which includes suspend.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from enum import Enum
+from typing import TYPE_CHECKING
+
+from guests.cluster.majority import configured_votes, has_majority
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Status
+
+MARGIN = 25.0
+"""Seconds from the end of a guest's patience until another node may start it."""
+MAX_WATCHDOG = 10
+"""The longest timeout of the hardware watchdog, in seconds, for which MARGIN suffices."""
+_UNSAFE_OPTIONS = {
+    "2Node": "two_node",
+    "LastManStanding": "last_man_standing",
+    "AutoTieBreaker": "auto_tie_breaker",
+    "AllowDownscale": "allow_downscale",
+}
+
+
+def find_quorum_obstacles(status: Status) -> list[str]:
+    """Return the reasons why this cluster's quorum does not allow automatic restarts."""
+    votes, flags = configured_votes(status), status["quorum"]["flags"]
+    found = [f"quorum.{key} lets a minority continue" for flag, key in _UNSAFE_OPTIONS.items() if flag in flags]
+    if votes < 3:
+        found.append(f"the cluster has {votes} of the 3 votes that it needs: add a node or an arbiter")
+    elif not has_majority(status["quorum"], votes):
+        found.append(f"only {status['quorum']['votes']['total']} of {votes} votes are present")
+    return found
+
+
+class Action(Enum):
+    RUN = "run"
+    PAUSE = "pause"
+    KILL = "kill"
+
+
+class Silence:
+    """Tracks the time for which the owner of protected guests has not been part of a majority."""
+
+    def __init__(self, now: float) -> None:
+        self._confirmed = now  # the time of the last request whose answer was a majority
+        self._seconds = 0.0
+        self._majority = False
+
+    def on_answer(self, asked: float, now: float, majority: bool) -> None:
+        """Record the daemon's answer, or its lack. The time before it counts as silence, even if the guard slept."""
+        self._seconds, self._majority = now - self._confirmed, majority
+        if majority:
+            self._confirmed = asked
+
+    def judge(self, patience: float) -> Action:
+        """Return what to do with a guest, as of the last answer."""
+        if self._seconds >= patience:
+            return Action.KILL
+        return Action.RUN if self._majority else Action.PAUSE
+
+
+class Absences:
+    """Tracks the time for which this node has continuously been part of a majority without each other node."""
+
+    def __init__(self) -> None:
+        self._since = math.inf
+        self._ring: str | None = None
+        self._members: frozenset[int] = frozenset()
+        self._left: dict[int, float] = {}
+
+    def on_verdict(self, now: float, ring: str | None, members: Collection[int], majority: bool) -> None:
+        """Record a verdict. Every verdict must be recorded, in order; after a gap, call `reset`."""
+        self._left |= dict.fromkeys(self._members - set(members), now)
+        self._ring, self._members = ring, frozenset(members)
+        self._since = min(self._since, now) if majority else math.inf
+
+    def reset(self) -> None:
+        self._since = math.inf
+
+    def remaining(self, node: int, patience: float, now: float, ring: str | None) -> float:
+        """Return the seconds until a node's guest may be restarted: 0 if it may, infinity if the node is not absent.
+
+        ring: that of a verdict that was requested after the guest's file had been read.
+        """
+        if node in self._members or ring != self._ring:
+            return math.inf
+        return max(0.0, max(self._since, self._left.get(node, -math.inf)) + patience + MARGIN - now)

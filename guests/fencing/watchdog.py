@@ -1,0 +1,35 @@
+"""Checks that a watchdog resets this host if its systemd or its kernel hangs."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+from guests.fencing.timing import MAX_WATCHDOG
+
+HINT = f"set RuntimeWatchdogSec={MAX_WATCHDOG} in /etc/systemd/system.conf, then run `systemctl daemon-reexec`"
+_DEVICES = Path("/sys/class/watchdog")
+
+
+def find_obstacle() -> str:
+    """Return the reason why no watchdog would reset this host in time, or "". Blocks for a moment."""
+    if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
+        return "it does not use control groups of version 2, through which guests are killed"
+    devices = sorted(_DEVICES.glob("watchdog*"))
+    if not devices:
+        return "it has no watchdog device: load the driver of its mainboard, or the module softdog"
+    asked = ["systemctl", "show", "--value", "--property=RuntimeWatchdogUSec"]
+    if subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip() in ("", "0", "infinity"):
+        return f"systemd does not use its watchdog: {HINT}"
+    for device in devices:
+        with suppress(OSError, ValueError):
+            is_active = (device / "state").read_text().strip() == "active"
+            if is_active and int((device / "timeout").read_text()) <= MAX_WATCHDOG:
+                return ""
+    return f"its watchdog is not running, or waits longer than {MAX_WATCHDOG} s: {HINT}"
+
+
+def is_virtual() -> bool:
+    """Return True if this host is itself a virtual machine. Its hypervisor can freeze it together with its watchdog."""
+    return " hypervisor" in Path("/proc/cpuinfo").read_text()

@@ -1,0 +1,174 @@
+"""Builds QEMU's command line. No I/O.
+
+QEMU opens nothing itself: it inherits its disks, sockets and tap devices. It always starts paused. Devices are in the
+same PCI slots as with Proxmox VE, so that a guest's network interfaces keep their names.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from guests.config.devices import CARD_MODELS, Card, Disk
+from guests.config.machine import Machine
+from guests.qemu.volumes import Image
+
+SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
+_SLOTS = {"vga": 2, "balloon": 3, "scsi": 5, "sata": 7, "agent": 8, "virtio": 10, "net": 18}
+_HYPER_V = ("hv_relaxed", "hv_vapic", "hv_time", "hv_spinlocks=0x1fff")
+
+Arguments = Iterator[tuple[str, str]]
+
+
+class Descriptors(NamedTuple):
+    """The file descriptors that QEMU inherits.
+
+    sockets: listening Unix sockets, by name: monitor, power, agent, serial0 ...
+    images:  by the disk's key, which is also the name of its block node.
+    taps:    by the card's key.
+    console: receives the output of the first serial port; None without one.
+    """
+
+    sockets: Mapping[str, int]
+    images: Mapping[str, Image]
+    taps: Mapping[str, int]
+    console: int | None = None
+
+
+def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> list[str]:
+    """Return the arguments for a guest. incoming: it waits for a migration instead of booting."""
+    pairs = [*_common(machine.name, given), *_board(machine), *_ports(machine, given), *_controllers(machine)]
+    pairs += [("-device", _disk(machine, disk)) for disk in machine.disks]
+    for card in machine.cards:
+        pairs += [("-netdev", f"tap,id={card.key},fd={given.taps[card.key]}"), ("-device", _card(machine, card))]
+    return _flatten([*pairs, *([("-incoming", "defer")] if incoming else [])])
+
+
+def disks_arguments(name: str, given: Descriptors) -> list[str]:
+    """Return the arguments for a QEMU without a guest, which only copies disks."""
+    return _flatten([*_common(name, given), ("-machine", "none")])
+
+
+def block_node(name: str, image: Image, fdset: int) -> dict[str, Any]:
+    """Return the options of `blockdev-add` for an image whose descriptors are in a set."""
+    shared = {"read-only": len(image.descriptors) == 1, "discard": "unmap", "cache": {"direct": image.direct}}
+    file = {"driver": "host_device" if image.is_device else "file", "filename": f"/dev/fdset/{fdset}", "locking": "on"}
+    backing = {"backing": None} if image.format == "qcow2" else {}
+    return {"driver": image.format, "node-name": name, **shared, **backing, "file": {**file, **shared}}
+
+
+def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
+    return ["-S", "-nodefaults", "-no-user-config", *(word for pair in pairs for word in pair)]
+
+
+def _common(name: str, given: Descriptors) -> Arguments:
+    yield from (("-name", name), ("-display", "none"), ("-sandbox", SANDBOX), ("-msg", "timestamp=on"))
+    for monitor in ("monitor", "power"):
+        yield "-chardev", _socket(monitor, given)
+        yield "-mon", f"chardev={monitor},mode=control"
+    for fdset, (key, image) in enumerate(given.images.items(), 1):
+        yield from (("-add-fd", f"fd={descriptor},set={fdset}") for descriptor in image.descriptors)
+        yield "-blockdev", json.dumps(block_node(key, image, fdset))
+
+
+def _socket(name: str, given: Descriptors) -> str:
+    return f"socket,id={name},fd={given.sockets[name]},server=on,wait=off"
+
+
+def _board(machine: Machine) -> Arguments:
+    # Without the description that follows a migration's last byte, a source that fails to send cannot resume a guest
+    # that the target has received completely.
+    yield "-machine", f"{machine.chipset},suppress-vmdesc=on{'' if machine.acpi else ',acpi=off'}"
+    yield "-accel", "kvm" if machine.kvm else "tcg"
+    model, *features = machine.cpu
+    if machine.kvm:
+        features += [*(_HYPER_V if machine.windows else ()), "enforce"]
+    yield "-cpu", ",".join(["max" if model == "host" and not machine.kvm else model, *features])
+    yield "-smp", f"sockets={machine.sockets},cores={machine.cores},threads=1"
+    yield "-m", str(machine.memory)
+    for node in range(machine.sockets if machine.numa else 0):
+        share = machine.memory // machine.sockets + (machine.memory % machine.sockets if node == 0 else 0)
+        cpus = f"{node * machine.cores}-{(node + 1) * machine.cores - 1}"
+        yield "-object", f"memory-backend-ram,id=ram{node},size={share}M"
+        yield "-numa", f"node,nodeid={node},cpus={cpus},memdev=ram{node}"
+    yield "-rtc", "base=localtime,driftfix=slew" if machine.localtime else "base=utc"
+    yield "-boot", "strict=on,reboot-timeout=1000"
+    if machine.smbios:
+        fields = (f"{name}={value.replace(',', ',,')}" for name, value in machine.smbios.items())
+        yield "-smbios", ",".join(["type=1", *fields])
+    if machine.vmgenid:
+        yield "-device", f"vmgenid,guid={machine.vmgenid}"
+    if _is_q35(machine):
+        for port in range(4):
+            place = f"bus=pcie.0,addr=0x1c.{port},multifunction=on"
+            yield "-device", f"ioh3420,id=port{port},{place},port={port + 1},chassis={port + 1}"
+        yield "-device", "i82801b11-bridge,id=dmi,bus=pcie.0,addr=0x1e"
+        yield "-device", "pci-bridge,id=pci.0,bus=dmi,addr=1,chassis_nr=1"
+    if machine.graphics:
+        yield "-device", f"VGA,{'bus=pcie.0,addr=1' if _is_q35(machine) else _slot('vga')}"
+    if machine.balloon:
+        yield "-device", f"virtio-balloon-pci,{_slot('balloon')},free-page-reporting=on"
+
+
+def _ports(machine: Machine, given: Descriptors) -> Arguments:
+    for number in machine.serials:
+        name, log = f"serial{number}", ""
+        if number == machine.serials[0]:
+            yield "-add-fd", f"fd={given.console},set=0"
+            log = ",logfile=/dev/fdset/0,logappend=on"
+        yield "-chardev", _socket(name, given) + log
+        yield "-device", f"isa-serial,chardev={name},index={number}"
+    if machine.agent:
+        yield "-chardev", _socket("agent", given)
+        yield "-device", f"virtio-serial-pci,{_slot('agent')}"
+        yield "-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"
+
+
+def _controllers(machine: Machine) -> Arguments:
+    buses = {disk.bus for disk in machine.disks}
+    if "scsi" in buses:
+        yield "-device", f"{machine.controller},id=scsi,{_slot('scsi')}"
+    if "sata" in buses:
+        yield "-device", f"ahci,id=sata,{_slot('sata')}"
+
+
+def _disk(machine: Machine, disk: Disk) -> str:
+    kind, index = "cd" if disk.cdrom else "hd", disk.index
+    if disk.bus == "virtio":
+        words = ["virtio-blk-pci", _slot("virtio", index), f"discard={_switch(disk.discard)}"]
+    elif disk.bus == "scsi":
+        place = f"scsi-id=0,lun={index}" if machine.controller == "virtio-scsi-pci" else f"scsi-id={index}"
+        words = [f"scsi-{kind}", "bus=scsi.0", place, f"device_id=drive-{disk.key}"]
+    elif disk.bus == "sata":
+        words = [f"ide-{kind}", f"bus=sata.{index}"]
+    else:
+        words = [f"ide-{kind}", f"bus=ide.{index}" if _is_q35(machine) else f"bus=ide.{index // 2},unit={index % 2}"]
+    if disk.bus != "virtio" and not disk.cdrom:
+        words += [*([] if disk.discard else ["discard_granularity=0"]), *(["rotation_rate=1"] if disk.ssd else [])]
+    if disk.volume:
+        words += [f"drive={disk.key}", *([] if disk.cdrom else [f"write-cache={_switch(disk.write_cache)}"])]
+    words += [f"serial={disk.serial}"] if disk.serial else []
+    return ",".join([*words, f"id=disk-{disk.key}", *_boot_index(machine, disk.key)])
+
+
+def _card(machine: Machine, card: Card) -> str:
+    words = [CARD_MODELS[card.model], f"netdev={card.key}", f"mac={card.mac}", _slot("net", card.index)]
+    words += [f"host_mtu={card.mtu}"] if card.mtu and card.model == "virtio" else []
+    return ",".join([*words, *(_boot_index(machine, card.key) or ["romfile="])])
+
+
+def _boot_index(machine: Machine, key: str) -> list[str]:
+    return [f"bootindex={100 + machine.boot.index(key)}"] if key in machine.boot else []
+
+
+def _slot(kind: str, index: int = 0) -> str:
+    return f"bus=pci.0,addr={_SLOTS[kind] + index:#x}"
+
+
+def _switch(on: bool) -> str:
+    return "on" if on else "off"
+
+
+def _is_q35(machine: Machine) -> bool:
+    return "q35" in machine.chipset

@@ -1,0 +1,135 @@
+"""Represents one running QEMU. It does not depend on the service's process, which finds it again after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from clusterd.client import Failed
+from clusterd.host import kernel
+from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
+from guests.qemu.places import Process, read_record, write_record
+
+POLL = 0.1
+"""Seconds after which a waiting operation looks at its progress, unless an event wakes it earlier."""
+_QUIT_TIMEOUT, _KILL_TIMEOUT = 20.0, 10.0
+_STATE_EVENTS = {"STOP": "paused", "RESUME": "running", "SUSPEND": "suspended", "WAKEUP": "running"}
+
+
+class Instance:
+    """A QEMU process.
+
+    text:        the guest's file as of its start.
+    since:       Unix time of the start.
+    key_file:    holds the key of a transfer. QEMU reaches its directory only through a descriptor: `key_folder_inside`.
+    status:      QEMU's run state, as far as it is known: prelaunch, running, paused, postmigrate ...
+    stopped_at:  the loop's time at which the guest was last paused.
+    powered_off: the guest has switched itself off, or the service has ended it.
+    on_change:   called when `status` has changed or the process has ended.
+    """
+
+    def __init__(self, folder: Path, process: Process, on_change: Callable[[], None]) -> None:
+        self.folder, self.process = folder, process
+        launch = read_record(folder / "launch")
+        self.text: str = launch["text"]
+        self.since: int = launch["since"]
+        self.key_file = folder / "keys/keys.psk"
+        self.key_folder_inside = f"/proc/self/fd/{launch['keys']}"
+        self.status = "prelaunch"
+        self.stopped_at = 0.0
+        self.powered_off = False
+        self.ended = asyncio.Event()
+        self._on_change = on_change
+        self._changed = asyncio.Event()
+        self._monitor = Monitor(folder / "monitor", self._on_event)
+        self.execute = self._monitor.execute
+        self._watching = asyncio.create_task(self._watch())
+
+    @property
+    def patience(self) -> int:
+        """The seconds after which the guard kills this guest without a majority; 0 if the guard ignores it."""
+        return int(read_record(self.folder / "patience") or 0)
+
+    def set_patience(self, seconds: int) -> None:
+        if seconds:
+            write_record(self.folder / "patience", seconds)
+        else:
+            (self.folder / "patience").unlink(missing_ok=True)
+            self.process.send(signal.SIGCONT)  # the guard may have paused it
+
+    async def read_status(self) -> str:
+        """Ask QEMU for its run state. Raises QemuGone."""
+        self.status = (await self.execute("query-status"))["status"]
+        return self.status
+
+    async def attempt(self, command: str, arguments: dict[str, Any] | None = None) -> None:
+        """Run a command that may be refused because there is nothing to do. Raises QemuGone."""
+        with suppress(QemuRefused):
+            await self.execute(command, arguments)
+
+    async def resume(self, *, announce: bool = False) -> None:
+        """Let the guest run. announce: make the network's switches learn where it is. Raises Failed."""
+        await self.execute("cont")
+        self.status = "running"
+        if announce:
+            await self.attempt("announce-self", {"initial": 50, "max": 550, "rounds": 5, "step": 100})
+
+    async def wait_change(self, seconds: float = POLL) -> None:
+        """Wait for QEMU's next event, or for its end. Events since the last call count."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._changed.wait(), seconds)
+        self._changed.clear()
+
+    async def quit(self) -> None:
+        """End QEMU after it has written its caches; kill it if it hangs. Raises Failed if it does not end."""
+        self.powered_off = True
+        if not self.process.is_paused():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_QUIT_TIMEOUT):
+                    with suppress(QemuGone):
+                        await self.execute("quit")
+                    await self.ended.wait()
+        await self.kill()
+
+    async def kill(self) -> None:
+        """End QEMU at once, so that it writes nothing more. Raises Failed if it does not end."""
+        self.powered_off = True
+        self.process.send(signal.SIGKILL)
+        try:
+            await asyncio.wait_for(self.ended.wait(), _KILL_TIMEOUT)
+        except TimeoutError:
+            raise Failed(f"QEMU (pid {self.process.pid}) cannot be killed", "check whether its storage hangs") from None
+
+    def _on_event(self, name: str) -> None:
+        self.powered_off |= name == "SHUTDOWN"
+        if name == "STOP":
+            self.stopped_at = asyncio.get_running_loop().time()
+        if name in _STATE_EVENTS:
+            self.status = _STATE_EVENTS[name]
+            self._on_change()
+        if name in ("MIGRATION", "JOB_STATUS_CHANGE", *_STATE_EVENTS):
+            self._changed.set()
+
+    async def _watch(self) -> None:
+        loop, exited = asyncio.get_running_loop(), asyncio.Event()
+        with suppress(ProcessLookupError):
+            handle = kernel.open_process(self.process.pid)
+            loop.add_reader(handle, exited.set)
+            try:
+                if self.process.exists():
+                    await exited.wait()
+            finally:
+                loop.remove_reader(handle)
+                os.close(handle)
+        with suppress(ChildProcessError):  # systemd or an earlier service has started it
+            os.waitpid(self.process.pid, os.WNOHANG)
+        await self._monitor.close()
+        self.key_file.unlink(missing_ok=True)
+        self.ended.set()
+        self._changed.set()
+        self._on_change()

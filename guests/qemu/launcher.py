@@ -1,0 +1,237 @@
+"""Starts QEMU without root, files or a network of its own, and finds the QEMUs of an earlier service.
+
+With systemd, each QEMU runs in an instance of clusterd-guest@.service, with its own user, control group and sandbox.
+Without systemd, and in labs, it is a plain process; root runs it as `nobody` in an empty network namespace.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+from clusterd.client import ConfigRefused, Failed
+from clusterd.control import sockets
+from clusterd.host.process_stat import read_stat
+from guests.config.machine import Machine
+from guests.config.storage import Volume
+from guests.qemu import command_line
+from guests.qemu.command_line import Descriptors
+from guests.qemu.instance import Instance
+from guests.qemu.monitor import QemuGone
+from guests.qemu.places import Places, Process, write_record
+from guests.qemu.programs import QEMU, find_program, run_program
+from guests.qemu.starter import send_launch
+from guests.qemu.tap import open_tap
+from guests.qemu.volumes import Image, Volumes
+
+_NOBODY = 65534
+_KVM = Path("/dev/kvm")
+_START_TIMEOUT = 60.0
+
+
+def unit_of(name: str) -> str:
+    return f"clusterd-guest@{name}.service"
+
+
+def check_hardware(machine: Machine) -> None:
+    """Raise ConfigRefused if this host or its QEMU cannot provide a machine. Blocks for a moment."""
+    find_program(QEMU)
+    if machine.kvm and not _KVM.exists():
+        hint = "enable virtualization in its firmware, or add `kvm: 0` to emulate the processor"
+        raise ConfigRefused(f"{machine.vmid}.conf: kvm: this host has no {_KVM}", hint)
+    if machine.chipset not in ("pc", "q35"):
+        known = [line.partition(" ")[0] for line in run_program(QEMU, "-machine", "help").splitlines()]
+        if machine.chipset not in known:
+            hint = f"use `machine: {'q35' if 'q35' in machine.chipset else 'pc'}`, or install a newer QEMU"
+            raise ConfigRefused(f"{machine.vmid}.conf: machine: this host's QEMU lacks {machine.chipset}", hint)
+
+
+class Launcher:
+    """Starts and finds the QEMUs of this host.
+
+    on_change: see Instance.
+    """
+
+    def __init__(self, places: Places, volumes: Volumes, on_change: Callable[[], None]) -> None:
+        self._places = places
+        self._volumes = volumes
+        self._on_change = on_change
+        self.uses_systemd = not places.in_lab and Path("/run/systemd/system").is_dir()
+
+    def find_running(self) -> dict[str, Instance]:
+        """Return the QEMUs that are running, by name, and remove the files of the others."""
+        found = {}
+        for folder in filter(Path.is_dir, self._places.run.iterdir()):
+            if process := self._places.process(folder.name):
+                found[folder.name] = Instance(folder, process, self._on_change)
+            else:
+                shutil.rmtree(folder)
+        return found
+
+    async def launch_guest(
+        self, machine: Machine, text: str, volumes: Mapping[str, Volume], *, incoming: bool, patience: int
+    ) -> Instance:
+        """Start a guest's QEMU, paused. Raises ClientError and OSError.
+
+        text:     the guest's file.
+        volumes:  by the disk's key.
+        incoming: the guest arrives by a migration.
+        patience: for the guard; 0 if the guest is not protected.
+        """
+        record = {"text": text, "down": machine.startup.down}
+        prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
+        return await self._launch(machine.vmid, str(machine.vmid), record, prepare)
+
+    async def launch_disks(self, vmid: int, images: Mapping[str, Callable[[], Image]]) -> Instance:
+        """Start a QEMU that only copies disks. Raises ClientError and OSError.
+
+        images: the name of a block node -> a function that opens its image, in a thread.
+        """
+
+        def prepare(folder: Path, opened: ExitStack) -> tuple[list[str], Descriptors]:
+            kept = {key: _keep_image(opened, open_image()) for key, open_image in images.items()}
+            given = Descriptors(_listen(folder, opened, []), kept, {})
+            return command_line.disks_arguments(folder.name, given), given
+
+        return await self._launch(vmid, f"{vmid}-disks", {"text": "", "down": 0}, prepare)
+
+    def _prepare_guest(
+        self,
+        machine: Machine,
+        volumes: Mapping[str, Volume],
+        incoming: bool,
+        patience: int,
+        folder: Path,
+        opened: ExitStack,
+    ) -> tuple[list[str], Descriptors]:
+        check_hardware(machine)
+        if patience:
+            write_record(folder / "patience", patience)
+        images = {
+            disk.key: _keep_image(
+                opened, self._volumes.open(volumes[disk.key], direct=disk.direct, read_only=disk.read_only)
+            )
+            for disk in machine.disks
+            if disk.volume
+        }
+        taps = {}
+        for card in machine.cards:
+            name = "tap%d" if self._places.in_lab else f"tap{machine.vmid}i{card.index}"  # a lab's nodes share a host
+            taps[card.key] = _keep(opened, open_tap(name, card))
+        console = self._places.console(machine.vmid)
+        console.unlink(missing_ok=True)
+        ports = [*(f"serial{number}" for number in machine.serials), *(["agent"] if machine.agent else [])]
+        output = _keep(opened, _open_log(console)) if machine.serials else None
+        given = Descriptors(_listen(folder, opened, ports), images, taps, output)
+        return command_line.guest_arguments(machine, given, incoming=incoming), given
+
+    async def _launch(
+        self,
+        vmid: int,
+        name: str,
+        record: Mapping[str, object],
+        prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
+    ) -> Instance:
+        """Start QEMU and wait until it answers. prepare: opens its descriptors and returns its arguments."""
+        folder, log = self._places.run / name, self._places.log(vmid)
+        if self._places.process(name):
+            raise Failed(f"an earlier QEMU of guest {vmid} has not ended", "check whether its storage hangs")
+        before = log.stat().st_size if log.exists() else 0
+        instance = Instance(folder, await asyncio.to_thread(self._spawn, folder, log, record, prepare), self._on_change)
+        try:
+            instance.status = (await instance.execute("query-status", timeout=_START_TIMEOUT))["status"]
+        except QemuGone as error:
+            await instance.kill()
+            raise Failed(f"QEMU did not start: {_last_message(log, before) or error.message}") from None
+        return instance
+
+    def _spawn(
+        self,
+        folder: Path,
+        log_path: Path,
+        record: Mapping[str, object],
+        prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
+    ) -> Process:
+        if self.uses_systemd:
+            run_program("systemctl", "stop", unit_of(folder.name))  # the unit may outlive its QEMU for a moment
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir(0o700)
+        (folder / "keys").mkdir()
+        (folder / "keys").chmod(0o755)  # QEMU's user reaches it only through the descriptor
+        with ExitStack() as opened:
+            arguments, given = prepare(folder, opened)
+            keys = _keep(opened, os.open(folder / "keys", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+            images = [descriptor for image in given.images.values() for descriptor in image.descriptors]
+            descriptors = [keys, *given.sockets.values(), *images, *given.taps.values(), *filter(None, [given.console])]
+            write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys})
+            start = _start_unit if self.uses_systemd else _start_process
+            return start(folder, [find_program(QEMU), *arguments], descriptors, _keep(opened, _open_log(log_path)))
+
+
+def _start_unit(folder: Path, command: list[str], descriptors: list[int], log: int) -> Process:
+    with sockets.listen(str(folder / "starter"), 0o600) as listener:
+        listener.settimeout(_START_TIMEOUT)
+        run_program("systemctl", "start", unit_of(folder.name))
+        pid = run_program("systemctl", "show", "--value", "--property=MainPID", unit_of(folder.name))
+        process = _record_process(folder, int(pid))
+        with listener.accept()[0] as connection:
+            write_record(folder / "starter", None)  # systemd opens it for ExecStop too
+            send_launch(connection, command, descriptors, log)
+    return process
+
+
+def _start_process(folder: Path, command: list[str], descriptors: list[int], log: int) -> Process:
+    if os.geteuid() == 0:
+        groups = f"--groups={_KVM.stat().st_gid}" if _KVM.exists() and _KVM.stat().st_gid else "--clear-groups"
+        user = [f"--reuid={_NOBODY}", f"--regid={_NOBODY}", groups, "--no-new-privs"]
+        command = [find_program("unshare"), "--net", "--ipc", find_program("setpriv"), *user, *command]
+    child = subprocess.Popen(
+        command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=descriptors, cwd="/", env={}
+    )
+    child.returncode = 0  # prevents a warning: Instance waits for it, or it outlives this process
+    return _record_process(folder, child.pid)
+
+
+def _record_process(folder: Path, pid: int) -> Process:
+    process = Process(pid, read_stat(pid).start)
+    write_record(folder / "process", process)
+    return process
+
+
+def _listen(folder: Path, opened: ExitStack, ports: list[str]) -> dict[str, int]:
+    listeners: dict[str, socket.socket] = {
+        name: opened.enter_context(sockets.listen(str(folder / name), 0o600)) for name in ("monitor", "power", *ports)
+    }
+    return {name: listener.fileno() for name, listener in listeners.items()}
+
+
+def _keep(opened: ExitStack, descriptor: int) -> int:
+    opened.callback(os.close, descriptor)
+    return descriptor
+
+
+def _keep_image(opened: ExitStack, image: Image) -> Image:
+    opened.callback(image.close)
+    return image
+
+
+def _open_log(path: Path) -> int:
+    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+
+
+def _last_message(log: Path, offset: int) -> str:
+    """Return the last error that QEMU has written after `offset`, without its prefix and its echo of an option."""
+    with suppress(OSError), log.open("rb") as file:
+        file.seek(offset)
+        lines = file.read(65536).decode(errors="replace").splitlines()
+        errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line] or lines[-1:]
+        return errors[-1].rpartition(f"{QEMU}: ")[2].rpartition("}: ")[2][-300:] if errors else ""
+    return ""

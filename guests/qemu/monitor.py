@@ -1,0 +1,90 @@
+"""Sends commands to one QEMU, through QEMU's own library for its protocol QMP."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from qemu.qmp import ExecuteError, QMPClient, QMPError, Runstate
+
+from clusterd.client import Failed
+from clusterd.control import sockets
+
+TIMEOUT = 30.0
+"""Seconds to wait for an answer. Some commands flush the guest's disks."""
+
+logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL + 1)  # its errors are raised too
+
+
+class QemuRefused(Failed):
+    """QEMU has answered a command with an error."""
+
+
+class QemuGone(Failed):
+    """QEMU has ended, or does not answer."""
+
+
+class Monitor:
+    """A connection to QEMU. It is opened by the first command, and again if QEMU has closed it.
+
+    on_event: called with the name of each event.
+    """
+
+    def __init__(self, path: Path, on_event: Callable[[str], None]) -> None:
+        self._path = path
+        self._on_event = on_event
+        self._client: QMPClient | None = None
+        self._lock = asyncio.Lock()
+
+    async def execute(
+        self,
+        command: str,
+        arguments: Mapping[str, object] | None = None,
+        *,
+        descriptor: int | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Any:
+        """Run a command and return its result. Raises QemuRefused and QemuGone.
+
+        descriptor: passed to QEMU together with the command.
+        """
+        try:
+            async with asyncio.timeout(timeout), self._lock:
+                client = await self._connect()
+                if descriptor is not None:
+                    client.send_fd_scm(descriptor)
+                return await client.execute(command, arguments)
+        except ExecuteError as error:
+            raise QemuRefused(f"QEMU: {str(error)[:300]}") from None
+        except TimeoutError:
+            raise QemuGone(f"QEMU has not answered for {timeout:g} s") from None
+        except (QMPError, OSError, EOFError):
+            raise QemuGone("QEMU has ended") from None
+
+    async def close(self) -> None:
+        async with self._lock:
+            await self._disconnect()
+
+    async def _connect(self) -> QMPClient:
+        if self._client is None or self._client.runstate is not Runstate.RUNNING:
+            await self._disconnect()
+            client = QMPClient()
+            client.events.event_filter = self._filter_event
+            await client.connect(sockets.connect(str(self._path), 0))
+            self._client = client
+        return self._client
+
+    async def _disconnect(self) -> None:
+        client, self._client = self._client, None
+        if client is not None:
+            with suppress(Exception):  # it raises whatever has ended the connection
+                await client.disconnect()
+
+    def _filter_event(self, event: Mapping[str, object]) -> bool:
+        """Report an event, and prevent the library from keeping it: a guest can cause any number of them."""
+        self._on_event(str(event["event"]))
+        return False

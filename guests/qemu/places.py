@@ -1,0 +1,139 @@
+"""Defines the files that the service keeps on its host, and identifies the processes that they name.
+
+    RUN/NAME/           one QEMU. NAME is the guest's number, or `NUMBER-disks` for a QEMU that only copies its disks
+        process         its process id and start time
+        launch          the guest's file as of the start, and the time of the start
+        patience        exists if the guest is protected; see guests/config/protection.py
+        monitor, power  two QMP sockets: for the service, and for the shutdown of the host
+        serialN, agent  the sockets of its serial ports and of the guest agent
+        keys/keys.psk   the key of a transfer
+    RUN/NUMBER.console  the output of the guest's first serial port since its last start on this node
+    RUN/boot            the guests that are still to be started after this boot
+    STATE/NUMBER.log    events, and QEMU's messages
+    STATE/NUMBER.KIND   records that must survive a power failure: arrival, copy, unchanged
+
+Only the service's user can enter these directories.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from clusterd.host import kernel
+from clusterd.host.process_stat import read_stat
+
+
+class Process(NamedTuple):
+    """A process. Its start time distinguishes it from later ones with the same id."""
+
+    pid: int
+    start: int
+
+    def state(self) -> str:
+        """Return the state's letter in proc(5), or "" if the process has ended."""
+        with suppress(OSError):
+            stat = read_stat(self.pid)
+            # The main thread of a killed process ends first. Others may still be writing to a disk.
+            if stat.start == self.start and not (stat.ended and len(os.listdir(f"/proc/{self.pid}/task")) < 2):  # noqa: PTH208
+                return stat.state
+        return ""
+
+    def exists(self) -> bool:
+        return bool(self.state())
+
+    def is_paused(self) -> bool:
+        return self.state() == "T"
+
+    def send(self, number: int) -> None:
+        """Send a signal, unless the process has ended."""
+        with suppress(ProcessLookupError):
+            handle = kernel.open_process(self.pid)
+            try:
+                if self.exists():
+                    kernel.send_signal(handle, number)
+            finally:
+                os.close(handle)
+
+
+class Places(NamedTuple):
+    """The service's directories.
+
+    lab: the directory of a lab's node, or None on a real host. It also holds the storages that are not shared.
+    """
+
+    lab: Path | None = None
+
+    @property
+    def in_lab(self) -> bool:
+        return self.lab is not None
+
+    @property
+    def run(self) -> Path:
+        return self.lab / "guests/run" if self.lab else Path("/run/clusterd-guests")
+
+    @property
+    def state(self) -> Path:
+        return self.lab / "guests/state" if self.lab else Path("/var/lib/clusterd-guests")
+
+    def log(self, vmid: int) -> Path:
+        return self.state / f"{vmid}.log"
+
+    def console(self, vmid: int) -> Path:
+        return self.run / f"{vmid}.console"
+
+    def record(self, vmid: int, kind: str) -> Path:
+        return self.state / f"{vmid}.{kind}"
+
+    def recorded(self, kind: str) -> list[int]:
+        """Return the guests that have a record of this kind."""
+        return sorted(int(path.stem) for path in self.state.glob(f"*.{kind}") if path.stem.isdecimal())
+
+    def process(self, name: str) -> Process | None:
+        """Return the process of a QEMU, or None if it has ended."""
+        found = read_record(self.run / name / "process")
+        return Process(*found) if found and Process(*found).exists() else None
+
+    def protected(self) -> Iterator[tuple[str, Process, int]]:
+        """Yield the name, the process and the patience of each protected guest that runs."""
+        for path in self.run.glob("*/patience"):
+            if (patience := read_record(path)) and (process := self.process(path.parent.name)):
+                yield path.parent.name, process, patience
+
+
+def write_record(path: Path, value: object, *, durable: bool = False) -> None:
+    """Replace a small JSON file atomically. durable: wait until it is on disk. Raises OSError."""
+    fresh = path.with_name(f".{path.name}~")
+    fresh.write_text(json.dumps(value))
+    if durable:
+        sync_path(fresh)
+    fresh.replace(path)
+    if durable:
+        sync_path(path.parent)
+
+
+def read_record(path: Path) -> Any:
+    """Return the value in a JSON file, or None if the file is missing or invalid."""
+    with suppress(FileNotFoundError, NotADirectoryError, ValueError):
+        return json.loads(path.read_text())
+    return None
+
+
+def remove_record(path: Path) -> None:
+    """Remove a durable record, if it exists, and wait until that is on disk. Raises OSError."""
+    with suppress(FileNotFoundError):
+        path.unlink()
+        sync_path(path.parent)
+
+
+def sync_path(path: Path) -> None:
+    """Wait until a file or a directory is on disk. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,31 @@
+"""Runs the host's programs, such as qemu-img, lvcreate and ip."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+
+from clusterd.client import Failed
+
+QEMU = "qemu-system-x86_64"
+_PACKAGES = {QEMU: "qemu-system-x86", "qemu-img": "qemu-utils", "lvm": "lvm2", "zfs": "zfsutils-linux"}
+_PACKAGES |= {"ip": "iproute2", "bridge": "iproute2"}
+
+
+def find_program(name: str) -> str:
+    """Return a program's path. Raises Failed if it is not installed."""
+    path = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    if path is None:
+        raise Failed(f"{name} is not installed on {os.uname().nodename}", f"apt install {_PACKAGES.get(name, name)}")
+    return path
+
+
+def run_program(name: str, *words: object) -> str:
+    """Run a program until it ends, and return its output. Raises Failed with its last message."""
+    command = [find_program(name), *map(str, words)]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False)
+    if done.returncode:
+        reason = done.stderr.strip().rpartition("\n")[2].strip() or f"exit status {done.returncode}"
+        raise Failed(f"{name} {words[0]} failed: {reason.removeprefix(f'{name}: ')}")
+    return done.stdout

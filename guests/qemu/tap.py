@@ -1,0 +1,56 @@
+"""Connects a guest's network card to a bridge of the host. Source: Linux, Documentation/networking/tuntap.rst."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import struct
+
+from clusterd.client import ConfigRefused, Failed
+from guests.config.devices import Card
+from guests.qemu.programs import run_program
+from guests.qemu.volumes import Unavailable
+
+_SET_INTERFACE = 0x400454CA  # TUNSETIFF
+_FLAGS = 0x0002 | 0x1000 | 0x4000  # IFF_TAP | IFF_NO_PI | IFF_VNET_HDR
+_REQUEST = struct.Struct("16sH22x")  # struct ifreq
+
+
+def check_bridge(card: Card) -> int:
+    """Return the MTU of a card's bridge. Raises Unavailable if the bridge is missing, and ConfigRefused."""
+    try:
+        (link,) = json.loads(run_program("ip", "-details", "-json", "link", "show", "dev", card.bridge))
+    except Failed:
+        raise Unavailable(f"{card.key}: the bridge {card.bridge} does not exist") from None
+    details = link.get("linkinfo", {})
+    if details.get("info_kind") != "bridge":
+        raise ConfigRefused(f"{card.key}: {card.bridge} is not a Linux bridge")
+    if card.tag and not details["info_data"].get("vlan_filtering"):
+        hint = "set `bridge-vlan-aware yes` for it, or use a bridge of that VLAN"
+        raise ConfigRefused(f"{card.key}: tag={card.tag} needs a VLAN-aware bridge, and {card.bridge} is not one", hint)
+    return int(link["mtu"])
+
+
+def open_tap(name: str, card: Card) -> int:
+    """Create a tap device in the card's bridge, and return its descriptor. The device ends with its last descriptor.
+
+    name: may contain `%d`, for which the kernel chooses a number.
+    Blocks for a moment. Raises the errors of `check_bridge`, Failed and OSError.
+    """
+    mtu = check_bridge(card)
+    descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC)
+    try:
+        answer = fcntl.ioctl(descriptor, _SET_INTERFACE, _REQUEST.pack(name.encode(), _FLAGS))
+        name = _REQUEST.unpack(answer)[0].rstrip(b"\0").decode()
+        # A bridge adopts the lowest address of its ports, which would interrupt the host's own connections.
+        address = (b"\xfe" + os.urandom(5)).hex(":")
+        run_program("ip", "link", "set", "dev", name, "address", address, "mtu", mtu, "master", card.bridge)
+        if card.tag:
+            run_program("bridge", "vlan", "del", "dev", name, "vid", "1-4094")
+            run_program("bridge", "vlan", "add", "dev", name, "vid", card.tag, "pvid", "untagged")
+        run_program("ip", "link", "set", "dev", name, "up")
+    except BaseException:
+        os.close(descriptor)
+        raise
+    return descriptor

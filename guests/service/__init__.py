@@ -1,0 +1,1 @@
+"""clusterd-guests: the service that manages the guests of one node."""

@@ -1,0 +1,110 @@
+"""Tracks an operation on one guest: who has asked for it, how far it is, and whether it should be aborted."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+from clusterd.client import Conflict, Failed
+from guests.cluster.calls import Call
+
+_PROGRESS_INTERVAL, _CHECK_INTERVAL = 1.0, 0.2  # seconds
+
+
+class Busy(Conflict):
+    """Another operation has the guest. Other nodes recognize this error by its detail `busy`."""
+
+
+class Aborted(Failed):
+    """The operation was ended by its caller, or for a more important one."""
+
+
+class Rank(IntEnum):
+    """Decides between two operations on one guest: the higher one aborts the lower one, and an equal one is refused."""
+
+    BACKGROUND = 0
+    NORMAL = 1
+    URGENT = 2
+
+
+class Caller(NamedTuple):
+    """The origin of an operation. Without a call, the service acts by itself. user: for the cluster log."""
+
+    call: Call | None = None
+    user: str = ""
+
+    async def send(self, kind: str, text: str) -> None:
+        if self.call is not None and not self.call.lost:
+            await self.call.send(kind, text=text)
+
+
+SERVICE = Caller()
+
+
+@dataclass(slots=True)
+class Activity:
+    """An operation in progress. It continues if its caller disappears.
+
+    what:      completes the sentence "guest 100 is busy: ...".
+    state:     replaces the guest's state in the report, unless it is "".
+    peer:      the other node of a transfer.
+    detail:    the latest progress.
+    aborted:   why the operation should end, or "".
+    on_change: called when the report is out of date.
+    """
+
+    vmid: int
+    what: str
+    caller: Caller
+    rank: Rank
+    on_change: Callable[[], None]
+    state: str = ""
+    peer: str = ""
+    detail: str = ""
+    aborted: str = ""
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    _next_progress: float = field(default_factory=lambda: time.monotonic() + _PROGRESS_INTERVAL)
+
+    @property
+    def is_ending(self) -> bool:
+        return bool(self.aborted) or (self.caller.call is not None and self.caller.call.cancelled)
+
+    def check(self) -> None:
+        """Raise Aborted if the operation should end. Called wherever it safely can."""
+        if self.is_ending:
+            raise Aborted(f"aborted: {self.aborted}" if self.aborted else "aborted on request")
+
+    async def wait_for(self, call: Call, kind: str) -> dict[str, Any]:
+        """Wait for a message from another service. Raises ClientError, also if the operation should end."""
+        while True:
+            self.check()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_CHECK_INTERVAL):
+                    return await call.expect(kind)
+
+    async def step(self, text: str) -> None:
+        """Report a completed step to the caller."""
+        self._next_progress = time.monotonic() + _PROGRESS_INTERVAL / 2
+        await self.caller.send("step", text)
+
+    async def warn(self, text: str) -> None:
+        await self.caller.send("warning", text)
+
+    async def progress(self, text: str) -> None:
+        """Report how far the present step is, at most once per second."""
+        if time.monotonic() >= self._next_progress:
+            self._next_progress = time.monotonic() + _PROGRESS_INTERVAL
+            self.detail = text
+            self.on_change()
+            await self.caller.send("progress", text)
+
+    def on_doubt(self) -> None:
+        """Show that the guest must stay paused until the cluster knows who owns it."""
+        if self.state != "undecided":
+            self.state, self.detail = "undecided", "paused until the cluster knows which node owns it"
+            self.on_change()

@@ -1,0 +1,306 @@
+"""The target's side of a migration.
+
+The target commits as soon as it has everything, without another message from the source. So a guest survives with its
+memory even if the source node dies at that moment.
+
+Before it creates anything, the target writes a record. After a crash, the record tells it which attempt to decide, and
+which volumes to remove if the guest has not become its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
+from guests.cluster import tree
+from guests.cluster.calls import Call
+from guests.cluster.tree import Change, Guest
+from guests.config.machine import Machine, parse_machine
+from guests.config.protection import parse_protection, protection_path
+from guests.config.storage import Storages, Volume
+from guests.config.syntax import require_match
+from guests.qemu.instance import Instance
+from guests.qemu.launcher import check_hardware
+from guests.qemu.monitor import QemuGone
+from guests.qemu.places import read_record, remove_record, write_record
+from guests.qemu.tap import check_bridge
+from guests.service import channels, memory_transfer
+from guests.service.activity import Activity, Caller
+from guests.service.changed_blocks import start_tracking
+from guests.service.disk_transfer import clean_up, export_disks
+from guests.service.guarding import check_fencing, keep_guard, start_guard
+from guests.service.host import Host, as_client_error
+from guests.service.offer import Offer, Processor, processor_vendor
+from guests.service.power import Answer
+
+KIND = "arrival"
+
+
+class Arrival(NamedTuple):
+    """The record of an attempt to get a guest.
+
+    node, revision: the guest's owner and the revision on which the attempt depends.
+    created:        the volumes that the attempt creates.
+    is_takeover:    the owner is absent, so it does not take part in the decision.
+    uses_copy:      if it succeeds, this node's copy becomes the guest's disks.
+    """
+
+    node: str
+    revision: int
+    created: list[str]
+    is_takeover: bool = False
+    uses_copy: bool = False
+
+    def save(self, host: Host, vmid: int) -> None:
+        """Write the record to disk, and forget what is known of the guest's earlier stay on this node. Blocks."""
+        remove_record(host.places.record(vmid, "unchanged"))
+        write_record(host.places.record(vmid, KIND), self, durable=True)
+
+
+async def check_arrival(host: Host, _: Caller, offer: Offer, processor: Processor | None) -> Answer:
+    """Check that a guest can move here. The answer has this node's address for it."""
+    return {"address": (await _check(host, offer, processor)).address}
+
+
+async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor | None, generation: str) -> Answer:
+    """Receive a guest.
+
+    processor:  None if the guest is stopped.
+    generation: if the source keeps its disks as a copy, the generation of that copy; otherwise "".
+    """
+    assert caller.call is not None
+    guest = offer.guest
+    what = f"it is arriving from {guest.node}"
+    async with host.occupy(guest.vmid, what, caller, state="arriving", peer=guest.node) as activity:
+        await require_no_trace(host, guest.vmid)
+        await _Reception(host, activity, caller.call, offer, await _check(host, offer, processor)).run(generation)
+    return {}
+
+
+class _Checked(NamedTuple):
+    """A guest that this node can receive. patience: 0 unless it runs and is protected."""
+
+    machine: Machine
+    storages: Storages
+    local: dict[str, Volume]
+    address: str
+    online: bool
+    patience: int
+
+
+async def require_no_trace(host: Host, vmid: int) -> None:
+    """Raise Conflict if this node has not finished with an earlier stay or arrival of a guest."""
+    if host.running(vmid) or host.places.record(vmid, KIND).exists():
+        name = (await tree.require_node(host.cluster))["name"]
+        raise Conflict(f"{name} is still cleaning up after guest {vmid}", "try again in a moment")
+
+
+def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
+    """Raise ClientError unless this host has a guest's hardware, bridges, storages and shared volumes. Blocks."""
+    check_hardware(machine)
+    for card in machine.cards:
+        check_bridge(card)
+    local = storages.local_volumes(machine.disks)
+    for key, volume in storages.volumes(machine.disks).items():
+        host.volumes.check_storage(volume.storage)
+        if key not in local and not host.volumes.exists(volume):
+            raise Failed(f"{key}: the volume {volume} does not exist", f"expected at {host.volumes.path(volume)}")
+
+
+async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Checked:
+    guest, me = offer.guest, await tree.require_node(host.cluster)
+    await tree.catch_up(host.cluster)
+    storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
+    protection = parse_protection((await tree.read_file(host.cluster, protection_path(guest.vmid))).text)
+    try:
+        if processor is not None:
+            machine = replace(machine, chipset=require_match(r"[\w.-]+", processor.chipset))
+            if machine.kvm and processor.vendor != processor_vendor():
+                text = f"its processors are from {processor_vendor()}, those of {guest.node} from {processor.vendor}"
+                raise ConfigRefused(text, "shut the guest down, and then move it")
+        await asyncio.to_thread(check_machine, host, machine, storages)
+        local = storages.local_volumes(machine.disks)
+        if local.keys() != offer.sizes.keys():
+            raise Conflict("storage.cfg has changed meanwhile", "run the command again")
+        for key, volume in local.items():
+            identity = await asyncio.to_thread(host.volumes.identify, volume)
+            if identity and identity == offer.identities.get(key):
+                hint = f"if so, add `shared 1` to {volume.storage.name} in storage.cfg; otherwise, rename it there"
+                raise ConfigRefused(f"its volume {volume} seems to be the very same as that of {guest.node}", hint)
+    except ClientError as error:
+        raise type(error)(f"{me['name']} cannot run guest {guest.vmid}: {error.message}", error.hint) from None
+    if protection:
+        await check_fencing(host)
+    address = await channels.own_address(host, me, offer.route.network)
+    patience = protection.patience if protection and processor else 0
+    return _Checked(machine, storages, local, address, processor is not None, patience)
+
+
+class _Reception:
+    """One arrival, after its checks."""
+
+    def __init__(self, host: Host, activity: Activity, source: Call, offer: Offer, checked: _Checked) -> None:
+        self._host, self._activity, self._source, self._offer, self._checked = host, activity, source, offer, checked
+        self._vmid = offer.guest.vmid
+        self._instance: Instance | None = None
+
+    async def run(self, generation: str) -> None:
+        host, guest, checked = self._host, self._offer.guest, self._checked
+        warnings = [await asyncio.to_thread(host.copies.make_room, volume) for volume in checked.local.values()]
+        record = Arrival(guest.node, guest.revision, list(map(str, checked.local.values())))
+        await asyncio.to_thread(record.save, host, self._vmid)
+        try:
+            await self._receive([text for text in warnings if text])
+            if self._instance is not None:
+                await self._close_exports(self._instance, generation)
+        except BaseException:
+            await abandon(host, self._vmid, self._instance, record)
+            raise
+        instance = self._instance if checked.online else None
+        if not await commit(host, self._activity, guest, instance):
+            await abandon(host, self._vmid, instance, record)
+            raise Failed(f"{guest.node} has taken the guest back, or its file was changed meanwhile")
+        if instance is not None:
+            await instance.resume(announce=True)  # after an error, the record remains, and the supervisor tries again
+        await self._source.send("running")
+        await asyncio.to_thread(remove_record, host.places.record(self._vmid, KIND))  # before the source removes disks
+        host.note(self._vmid, f"has arrived from {guest.node}")
+        await self._tidy(instance)
+
+    async def _receive(self, warnings: list[str]) -> None:
+        """Start QEMU, and wait until it has everything."""
+        offer, checked = self._offer, self._checked
+        ports = {}
+        with ExitStack() as opened:
+            if instance := await self._launch():
+                await channels.install_key(instance, offer.key, "server")
+                if checked.local:
+                    ports["disks"] = await export_disks(instance, checked.local, checked.address)
+            if checked.online:
+                listener = opened.enter_context(channels.listen(checked.address))
+                ports["memory"] = listener.getsockname()[1]
+            await self._source.send("ready", address=checked.address, warnings=warnings, **ports)
+            if instance is None or not checked.online:
+                await self._activity.wait_for(self._source, "complete")
+                return
+            with await channels.accept_memory(listener, offer.address, offer.key, self._check_source) as connection:
+                await instance.execute("getfd", {"fdname": "memory"}, descriptor=connection.fileno())
+        await memory_transfer.configure(instance, "late-block-activate", secure=offer.route.secure)
+        await instance.execute("migrate-incoming", {"uri": "fd:memory"})
+        await self._wait_for_memory(instance)
+
+    async def _launch(self) -> Instance | None:
+        host, checked = self._host, self._checked
+        for key, volume in checked.local.items():
+            await asyncio.to_thread(host.volumes.create, volume, self._offer.sizes[key])
+        if checked.online:
+            if checked.patience:
+                await start_guard(host)
+            volumes = checked.storages.volumes(checked.machine.disks)
+            self._instance = host.instances[self._vmid] = await host.launcher.launch_guest(
+                checked.machine, self._offer.guest.text, volumes, incoming=True, patience=checked.patience
+            )
+            if checked.patience:
+                await keep_guard(host)
+        elif checked.local:
+            images = {key: partial(host.volumes.open, volume, direct=False) for key, volume in checked.local.items()}
+            self._instance = await host.launcher.launch_disks(self._vmid, images)
+        return self._instance
+
+    def _check_source(self) -> None:
+        self._activity.check()
+        if self._source.lost:
+            raise Failed(f"lost contact with {self._offer.guest.node}")
+
+    async def _wait_for_memory(self, instance: Instance) -> None:
+        """Wait until QEMU has everything. If the source is lost, its last bytes may still be on their way."""
+        loop, deadline = asyncio.get_running_loop(), None
+        while True:
+            with suppress(TimeoutError):  # a QEMU that hangs must not delay the checks
+                if await asyncio.wait_for(instance.read_status(), 1.0) != "inmigrate":
+                    break
+            self._activity.check()
+            if self._source.lost:
+                deadline = deadline or loop.time() + channels.SILENCE
+                if loop.time() > deadline:
+                    self._check_source()
+            await instance.wait_change()
+        if instance.status != "paused":
+            raise Failed(f"QEMU has the unexpected state {instance.status}")
+
+    async def _close_exports(self, instance: Instance, generation: str) -> None:
+        if self._checked.local:
+            await instance.execute("nbd-server-stop")
+            if generation and self._source.peer:
+                await start_tracking(instance, self._checked.local, self._source.peer[0], generation)
+        if not self._checked.online:
+            await instance.quit()
+
+    async def _tidy(self, instance: Instance | None) -> None:
+        """Remove the key, and this node's copy of the disks. The guest has arrived even if that fails."""
+        try:
+            if instance is not None:
+                await clean_up(instance)
+            await asyncio.to_thread(self._host.copies.remove, self._vmid, self._checked.storages)
+        except (ClientError, OSError) as error:
+            self._host.note(self._vmid, f"cleaning up after its arrival failed: {as_client_error(error).message}")
+
+
+async def commit(host: Host, activity: Activity, guest: Guest, instance: Instance | None) -> bool:
+    """Move a guest's file to this node. Return True if this node owns the guest.
+
+    instance: the QEMU that has received its memory. If that ends first, the attempt is voided, so the source continues.
+    """
+
+    async def plan() -> Change:
+        if instance is not None and not instance.process.exists():
+            return tree.touch(guest)
+        return await tree.plan_move(host.cluster, guest, await tree.require_node(host.cluster))
+
+    return await tree.decide(host.cluster, guest, plan, activity.on_doubt)
+
+
+async def abandon(host: Host, vmid: int, instance: Instance | None, record: Arrival) -> None:
+    """Remove what an attempt has created. It must be certain that the attempt cannot succeed."""
+    if instance is not None:
+        await instance.kill()
+    storages = await host.read_storages()
+    for name in record.created:
+        await asyncio.to_thread(host.volumes.remove, storages.volume(name))
+    await asyncio.to_thread(remove_record, host.places.record(vmid, KIND))
+
+
+async def finish_arrival(host: Host, activity: Activity) -> None:
+    """Decide an attempt that was interrupted, for example by a crash of the service or of the host."""
+    vmid, path = activity.vmid, host.places.record(activity.vmid, KIND)
+    record, instance = Arrival(*read_record(path)), host.running(vmid)
+    guest, activity.peer = Guest(vmid, record.node, record.revision), record.node
+    status = ""
+    if instance is not None:
+        try:
+            status = await instance.read_status()
+        except QemuGone:
+            if instance.process.exists():
+                raise
+    if status == "paused":  # it has everything
+        is_own = await commit(host, activity, guest, instance)
+    else:
+        is_own = await tree.void(host.cluster, guest, activity.on_doubt, contested=not record.is_takeover)
+    if not is_own:
+        await abandon(host, vmid, instance, record)
+        host.note(vmid, f"an interrupted arrival from {record.node} was rolled back")
+        return
+    if record.uses_copy:
+        await asyncio.to_thread(host.copies.promote, vmid, await host.read_storages())
+    if instance is not None and status == "inmigrate":  # the file was moved by hand
+        await instance.kill()
+    elif instance is not None and status:
+        await clean_up(instance)
+        if status == "paused":
+            await instance.resume(announce=True)
+    await asyncio.to_thread(remove_record, path)
+    host.note(vmid, f"has arrived from {record.node}")

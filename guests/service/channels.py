@@ -1,0 +1,135 @@
+"""Opens the TCP connections over which two QEMUs exchange disks and memory. QEMU only receives the open sockets.
+
+Both QEMUs authenticate and encrypt with TLS and a key that is made for one transfer, and travels through the cluster's
+encrypted links. A connection for memory starts with a token that is derived from the key, so that no other host can
+feed the target even if the migration is insecure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import hashlib
+import hmac
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from clusterd.client import Failed
+from clusterd.host import interfaces
+from guests.config.options import choose_address
+from guests.qemu.instance import POLL, Instance
+from guests.service.host import Host
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
+
+PORTS = range(60000, 60051)
+"""The TCP ports on which a target listens; the same as in Proxmox VE."""
+SILENCE = 5.0
+"""Seconds after which a connection without answers fails."""
+KEY_BYTES = 32
+TLS = "tls"
+"""The id of QEMU's object with the key."""
+
+
+async def own_address(host: Host, me: Node, network: str) -> str:
+    """Return this node's address in a network, or on the cluster's first link if `network` is "". Raises Failed."""
+    if not network:
+        return me["addresses"][0]
+    if host.places.in_lab:
+        found = interfaces.decode_published((await host.cluster.value(interfaces.ADDRESSES))["data"])
+    else:
+        found = interfaces.list_addresses()
+    return choose_address(me["name"], (one.ip for one in found), network)
+
+
+async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
+    """Give QEMU the key of a transfer. endpoint: client or server."""
+    instance.key_file.write_text(f"guest:{key.hex()}\n")
+    instance.key_file.chmod(0o644)
+    options = {"qom-type": "tls-creds-psk", "id": TLS, "dir": instance.key_folder_inside, "endpoint": endpoint}
+    await instance.execute("object-add", options | ({"username": "guest"} if endpoint == "client" else {}))
+
+
+def listen(address: str) -> socket.socket:
+    """Listen on the first free port. Its connections fail within SILENCE if the source disappears. Raises Failed."""
+    for port in PORTS:
+        listener, place = _new_socket(address, port)
+        try:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.bind(place)
+            listener.listen()
+            return listener
+        except OSError as error:
+            listener.close()
+            if error.errno != errno.EADDRINUSE:
+                raise Failed(f"cannot listen on {address}: {error.strerror}") from None
+    raise Failed(f"the TCP ports {PORTS[0]} to {PORTS[-1]} of {address} are in use", "move fewer guests at once")
+
+
+async def connect(source: str, address: str, port: int, key: bytes | None = None) -> socket.socket:
+    """Connect from one of this node's addresses. key: given for memory. Raises Failed."""
+    loop, (connection, own) = asyncio.get_running_loop(), _new_socket(source, 0)
+    try:
+        connection.bind(own)
+        await asyncio.wait_for(loop.sock_connect(connection, _resolve(address, port)[1]), SILENCE)
+        await loop.sock_sendall(connection, _token(key) if key else b"")
+    except OSError as error:
+        connection.close()
+        reason = errno.errorcode.get(error.errno or errno.ETIMEDOUT)
+        hint = f"check the network, and allow the TCP ports {PORTS[0]} to {PORTS[-1]} between the nodes"
+        raise Failed(f"cannot connect from {source} to {address} port {port}: {reason}", hint) from None
+    return connection
+
+
+async def accept_memory(listener: socket.socket, source: str, key: bytes, check: Callable[[], None]) -> socket.socket:
+    """Return the connection that comes from the source and starts with the token. Others are closed.
+
+    check: called regularly; raises an error to end the wait.
+    """
+    while True:
+        check()
+        try:
+            connection, peer = listener.accept()
+        except (BlockingIOError, ConnectionError):
+            await asyncio.sleep(POLL / 10)
+            continue
+        connection.setblocking(False)
+        if peer[0].partition("%")[0] == source.partition("%")[0] and await _starts_with(connection, _token(key)):
+            return connection
+        connection.close()
+        await asyncio.sleep(0)
+
+
+async def _starts_with(connection: socket.socket, token: bytes) -> bool:
+    loop, received = asyncio.get_running_loop(), b""
+    with suppress(OSError):
+        async with asyncio.timeout(SILENCE):
+            while len(received) < len(token) and (more := await loop.sock_recv(connection, len(token) - len(received))):
+                received += more
+    return hmac.compare_digest(received, token)
+
+
+def _token(key: bytes) -> bytes:
+    return hashlib.blake2b(b"memory", key=key, digest_size=32).digest()
+
+
+def _resolve(address: str, port: int) -> tuple[int, tuple[object, ...]]:
+    family, _, _, _, place = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
+    return family, place
+
+
+def _new_socket(address: str, port: int) -> tuple[socket.socket, tuple[object, ...]]:
+    family, place = _resolve(address, port)
+    made = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in (
+        (socket.TCP_NODELAY, 1),
+        (socket.TCP_KEEPIDLE, 2),
+        (socket.TCP_KEEPINTVL, 1),
+        (socket.TCP_USER_TIMEOUT, int(SILENCE * 1000)),  # also ends the keepalive probes
+    ):
+        made.setsockopt(socket.IPPROTO_TCP, option, value)
+    return made, place

@@ -1,0 +1,116 @@
+"""Starts this node's guests after a boot, once there is quorum. Source: "Cluster Cold Start" in Proxmox VE's manual.
+
+Each start checks the guest's file again, so a guest that has moved meanwhile is skipped. A guest whose storage or
+bridge is late does not delay the others: it is retried with growing intervals.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from contextlib import suppress
+
+from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum, OutcomeUnknown, Timeout
+from guests.cluster import tree
+from guests.cluster.overview import require_own_management
+from guests.cluster.reports import Trouble
+from guests.cluster.tree import Guest
+from guests.config.guest_file import is_set, read_keys
+from guests.config.machine import Startup, parse_startup
+from guests.config.syntax import parse_number
+from guests.qemu.volumes import Unavailable
+from guests.service.boot_list import cross_off, read_boot_list, write_boot_list
+from guests.service.host import Host, as_client_error
+from guests.service.power import start_guest
+
+LATE_STORAGE = 600.0
+"""Seconds for which a start is retried."""
+_FIRST_RETRY, _LAST_RETRY = 0.5, 30.0
+_POLL = 0.2  # seconds between two attempts to reach the cluster
+_WITHOUT_CLUSTER = (NoDaemon, NoQuorum, OutcomeUnknown, Timeout)
+
+
+async def start_after_boot(host: Host) -> None:
+    """Start the guests that have not been started since this boot."""
+    if read_boot_list(host.places) == []:
+        return
+    guests = await _wait_for_quorum(host)
+    for vmid in read_boot_list(host.places) or []:
+        if await _attempt(host, vmid, last=False):
+            await asyncio.sleep(_startup_of(guests[vmid]).up if vmid in guests else 0)
+        else:
+            host.spawn(_retry(host, vmid))
+
+
+async def _wait_for_quorum(host: Host) -> dict[int, Guest]:
+    """Wait for quorum, make the list if there is none, and return this node's guests."""
+    host.log.info("boot: waiting for quorum")
+    while True:
+        with suppress(ClientError):
+            await require_own_management(host.cluster)
+            await tree.catch_up(host.cluster)
+            if "Forced" not in (await host.cluster.quorum())["flags"]:  # in local mode, the guests may run elsewhere
+                return await _make_list(host)
+        await asyncio.sleep(_POLL)
+
+
+async def _make_list(host: Host) -> dict[int, Guest]:
+    me = (await tree.require_node(host.cluster))["name"]
+    owners = {vmid: node for vmid, node in (await tree.read_owners(host.cluster)).items() if node == me}
+    guests = {guest.vmid: guest for guest in await tree.read_guests(host.cluster, owners)}
+    if read_boot_list(host.places) is not None:
+        return guests
+    protections, own = (
+        await tree.read_protections(host.cluster),
+        await tree.read_file(host.cluster, f"nodes/{me}/config"),
+    )
+    wanted = [
+        guest
+        for vmid, guest in guests.items()
+        if (protections[vmid].node if vmid in protections else is_set(guest.keys, "onboot"))
+        and not is_set(guest.keys, "template")
+    ]
+    wanted.sort(key=lambda guest: math.inf if (order := _startup_of(guest).order) is None else order)
+    write_boot_list(host.places, [guest.vmid for guest in wanted])
+    host.log.info(f"boot: got quorum; guests to start: {', '.join(str(one.vmid) for one in wanted) or 'none'}")
+    with suppress(ValueError):
+        await asyncio.sleep(parse_number(read_keys(own.text).get("startall-onboot-delay", "0"), 0, 300))
+    return guests
+
+
+async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
+    """Start a guest if it is still wanted here. Return False if the start should be retried."""
+    while vmid in (read_boot_list(host.places) or []):
+        try:
+            guest = await tree.find_guest(host.cluster, vmid)
+            if guest is not None and guest.node == (await tree.require_node(host.cluster))["name"]:
+                async with host.occupy(vmid, "it is starting") as activity:
+                    await start_guest(host, activity, "was started after the boot")
+        except _WITHOUT_CLUSTER:
+            await asyncio.sleep(_POLL)
+            continue
+        except (ClientError, OSError) as cause:
+            error = as_client_error(cause)
+            again = isinstance(error, Unavailable | Conflict) and not last
+            text = f"guest {vmid} {'waits to start' if again else 'did not start after the boot'}: {error.message}"
+            host.set_trouble(vmid, "run", Trouble("warning" if again else "error", text, error.hint))
+            if again:
+                return False
+        cross_off(host.places, vmid)
+    return True
+
+
+async def _retry(host: Host, vmid: int) -> None:
+    loop = asyncio.get_running_loop()
+    delay, deadline = _FIRST_RETRY, loop.time() + LATE_STORAGE
+    while True:
+        await asyncio.sleep(delay)
+        if await _attempt(host, vmid, last=loop.time() >= deadline):
+            return
+        delay = min(2 * delay, _LAST_RETRY)
+
+
+def _startup_of(guest: Guest) -> Startup:
+    with suppress(ValueError):
+        return parse_startup(guest.keys.get("startup", ""))
+    return Startup()

@@ -1,0 +1,96 @@
+"""Relays a guest's first serial port, and reads its log, for a command on any node.
+
+Output comes from the file into which QEMU copies it, so none is lost before a user attaches or while the guest moves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from clusterd.client import Conflict
+from clusterd.control import sockets
+from guests.cluster.calls import Call
+from guests.config.machine import parse_machine
+from guests.qemu.instance import Instance
+from guests.service.activity import Caller
+from guests.service.host import Host
+from guests.service.power import Answer
+
+KEPT = 64 << 10
+"""Bytes of a log that are kept when it is trimmed."""
+_LIMIT = 16 * KEPT
+_TICK, _PIECE = 0.02, 4096  # seconds and bytes; they limit a guest's share of the ring
+_MAX_INPUT = 64 << 10
+
+
+async def console(host: Host, caller: Caller, vmid: int, backlog: int) -> Answer:
+    """Send the guest's output and pass it the caller's input, until either ends.
+
+    backlog: the bytes of earlier output to send first.
+    """
+    call, instance = caller.call, host.running(vmid)
+    assert call is not None
+    if instance is None:
+        raise Conflict(f"guest {vmid} is not running", f"run `clusterctl guest start {vmid}`")
+    serials = parse_machine(vmid, instance.text).serials
+    if not serials:
+        raise Conflict(f"guest {vmid} has no serial port", "add `serial0: socket` to its file, and restart it")
+    await call.send("attached")
+    port = instance.folder / f"serial{serials[0]}"
+    with host.places.console(vmid).open("rb", buffering=0) as output:
+        output.seek(max(0, _size(output) - max(0, backlog)))
+        await _relay(call, instance, output, port)
+    return {}
+
+
+async def _relay(call: Call, instance: Instance, output: BinaryIO, port: Path) -> None:
+    typed, connection = b"", None
+    try:
+        while not call.cancelled and not call.lost:
+            has_ended = instance.ended.is_set()
+            if output.tell() > _size(output):  # the file was trimmed
+                output.seek(0, os.SEEK_END)
+            if data := output.read(_PIECE):
+                await call.send("output", data=data)
+            elif has_ended:
+                return
+            while not call.lost and (message := call.poll()):
+                keys = message.fields.get("data")
+                typed = (typed + keys)[:_MAX_INPUT] if isinstance(keys, bytes) else typed
+            with suppress(OSError):  # QEMU is busy, or has ended
+                connection = connection or (sockets.connect(str(port), 0) if typed else None)
+                if connection is not None:
+                    typed = typed[connection.send(typed, socket.MSG_NOSIGNAL) :]
+                    connection.recv(1 << 20)  # the same output as in the file
+            await asyncio.sleep(_TICK)
+    finally:
+        if connection is not None:
+            connection.close()
+
+
+async def read_log(host: Host, _: Caller, vmid: int, lines: int) -> Answer:
+    """Return the last lines of a guest's log on this node."""
+    return {"lines": _read_end(host.places.log(vmid)).decode(errors="replace").splitlines()[-max(1, lines) :]}
+
+
+def trim(path: Path) -> None:
+    """Shorten a file to which QEMU appends, because a guest decides how fast it grows."""
+    with suppress(OSError):
+        if path.stat().st_size > _LIMIT:
+            path.write_bytes(_read_end(path))
+
+
+def _read_end(path: Path) -> bytes:
+    with suppress(FileNotFoundError), path.open("rb") as file:
+        file.seek(max(0, _size(file) - KEPT))
+        return file.read(KEPT)
+    return b""
+
+
+def _size(file: BinaryIO) -> int:
+    return os.fstat(file.fileno()).st_size

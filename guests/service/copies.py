@@ -1,0 +1,143 @@
+"""Keeps this node's copies of other nodes' local disks. All methods that touch volumes block.
+
+A copy always shows all disks of its guest at one moment, even if a node fails during an update. New data first goes to
+`VOLUME.new` (a whole disk) or `VOLUME.delta` (changed blocks). When all of it is on disk, the record names the step
+that applies it to `VOLUME.copy`. That step can be repeated after a crash, and it precedes every other use of the copy.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+from guests.config.storage import Storages, Volume
+from guests.qemu.places import Places, read_record, remove_record, write_record
+from guests.qemu.programs import run_program
+from guests.qemu.volumes import Volumes, pin_image
+
+_KIND = "copy"
+
+
+class Copy(NamedTuple):
+    """The record of a copy.
+
+    generation: a random name of this state of the disks. The source tracks its changes since then under that name.
+    time:       the moment that the copy shows, in Unix seconds.
+    identity:   the guest's UUID, which distinguishes it from an earlier guest with the same number.
+    sizes:      volume -> bytes.
+    step:       what remains to be done with the new data.
+    """
+
+    generation: str
+    time: int
+    identity: str
+    sizes: dict[str, int]
+    step: Literal["replace", "merge", ""] = ""
+
+
+class Copies:
+    """The copies on this host. Methods raise ClientError and OSError."""
+
+    def __init__(self, places: Places, volumes: Volumes) -> None:
+        self._places = places
+        self._volumes = volumes
+        records = {vmid: read_record(places.record(vmid, _KIND)) for vmid in places.recorded(_KIND)}
+        self._copies = {vmid: Copy(*record) for vmid, record in records.items() if record}
+
+    def get(self, vmid: int) -> Copy | None:
+        return self._copies.get(vmid)
+
+    def times(self) -> dict[int, int]:
+        return {vmid: copy.time for vmid, copy in self._copies.copy().items()}
+
+    def install(self, vmid: int, copy: Copy, storages: Storages) -> None:
+        """Make new data the copy, and remove the copies of disks that the guest no longer has."""
+        old = self._copies.get(vmid)
+        self._save(vmid, copy)
+        self.finish(vmid, storages)
+        for name in old.sizes.keys() - copy.sizes.keys() if old else ():
+            self._volumes.remove(storages.volume(name).variant("copy"))
+
+    def finish(self, vmid: int, storages: Storages) -> None:
+        """Apply the new data that the record names, if any."""
+        copy = self._copies.get(vmid)
+        if copy is None or not copy.step:
+            return
+        for volume in map(storages.volume, copy.sizes):
+            if copy.step == "merge":
+                self._merge(volume)
+            elif self._volumes.exists(volume.variant("new")):
+                self._volumes.remove(volume.variant("copy"))
+                self._volumes.rename(volume.variant("new"), volume.variant("copy"))
+            else:
+                self._volumes.activate(volume.variant("copy"))  # fails if the storage is only late
+        self._save(vmid, copy._replace(step=""))
+
+    def discard_new(self, vmid: int, volumes: Iterable[Volume], storages: Storages) -> None:
+        """Remove the data of an update that was not completed."""
+        self.finish(vmid, storages)
+        for volume in volumes:
+            self._volumes.scratch(volume, "delta").unlink(missing_ok=True)
+            self._volumes.remove(volume.variant("new"))
+
+    def demote(self, vmid: int, copy: Copy, storages: Storages) -> None:
+        """Turn the disks of a guest that has left into a copy."""
+        volumes = [storages.volume(name) for name in copy.sizes]
+        self.discard_new(vmid, volumes, storages)
+        for volume in volumes:
+            self._volumes.rename(volume, volume.variant("new"))
+        self.install(vmid, copy._replace(step="replace"), storages)
+
+    def promote(self, vmid: int, storages: Storages) -> None:
+        """Turn a copy into the guest's disks. Can be repeated after a crash."""
+        self.finish(vmid, storages)
+        for volume in map(storages.volume, self._copies[vmid].sizes if vmid in self._copies else ()):
+            if self._volumes.exists(volume.variant("copy")):
+                self._volumes.rename(volume.variant("copy"), volume)
+            self._volumes.activate(volume)
+        self._forget(vmid)
+
+    def remove(self, vmid: int, storages: Storages) -> None:
+        """Remove a guest's copy, if there is one."""
+        if (copy := self._copies.get(vmid)) is not None:
+            volumes = [storages.volume(name) for name in copy.sizes]
+            self._forget(vmid)  # first, so that no incomplete copy is ever used
+            self.discard_new(vmid, volumes, storages)
+            for volume in volumes:
+                self._volumes.remove(volume.variant("copy"))
+
+    def make_room(self, volume: Volume) -> str:
+        """Rename a volume that is left from an earlier stay of its guest. Return a sentence about it, or "".
+
+        It is not overwritten, because it may hold data that no other node has.
+        """
+        if not self._volumes.exists(volume):
+            return ""
+        aside = volume.variant(f"left-{time.strftime('%Y%m%d-%H%M%S')}")
+        self._volumes.rename(volume, aside)
+        return f"an older {volume} was in the way; remove it when you no longer need it: {self._volumes.path(aside)}"
+
+    def _merge(self, volume: Volume) -> None:
+        path = self._volumes.activate(volume.variant("copy"))  # first: a storage that is late has no delta either
+        delta, is_device = self._volumes.scratch(volume, "delta"), volume.storage.kind != "dir"
+        if not delta.exists():
+            return
+        with (
+            pin_image(path, volume.format, device=is_device, own=True) as base_path,
+            pin_image(delta, "qcow2", own=True) as delta_path,
+        ):
+            file = {"driver": "host_device" if is_device else "file", "filename": base_path}
+            base = {"driver": volume.format, "file": file, **({"backing": None} if volume.format == "qcow2" else {})}
+            image = {"driver": "qcow2", "file": {"driver": "file", "filename": delta_path}, "backing": base}
+            run_program("qemu-img", "commit", "-q", "-d", "-t", "writeback", f"json:{json.dumps(image)}")
+        remove_record(delta)
+
+    def _save(self, vmid: int, copy: Copy) -> None:
+        write_record(self._places.record(vmid, _KIND), copy, durable=True)
+        self._copies[vmid] = copy
+
+    def _forget(self, vmid: int) -> None:
+        remove_record(self._places.record(vmid, _KIND))
+        self._copies.pop(vmid, None)

@@ -1,0 +1,346 @@
+"""The source's side of a migration.
+
+The source copies disks and memory, and then stands still. The target moves the guest's file, on condition of the
+revision in the offer (arrival.py). Once the target may have everything, the source runs the guest again only after its
+own transaction on that revision has succeeded. So exactly one side wins, and nobody runs the guest while that is
+unknown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from dataclasses import asdict, dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from clusterd.cli.output import format_size
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, UsageError
+from clusterd.config import datacenter
+from guests.cluster import tree
+from guests.cluster.calls import Call, ContactLost
+from guests.cluster.majority import require_majority
+from guests.cluster.tree import Guest
+from guests.config import jobs
+from guests.config.guest_file import snapshot_names
+from guests.config.machine import Machine, parse_machine
+from guests.config.options import Route, parse_network, read_route
+from guests.config.storage import Storages, Volume
+from guests.qemu.instance import Instance
+from guests.qemu.monitor import QemuGone
+from guests.qemu.places import remove_record
+from guests.service import boot_list, channels, memory_transfer
+from guests.service.activity import Activity, Caller
+from guests.service.changed_blocks import new_generation
+from guests.service.channels import KEY_BYTES, SILENCE
+from guests.service.copies import Copy
+from guests.service.disk_transfer import Sender, clean_up, read_sizes
+from guests.service.host import Host, as_client_error
+from guests.service.offer import Offer, Processor, processor_vendor
+from guests.service.power import Answer
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
+
+_TIDYING = 60.0  # seconds for the target to clean up
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """The options of one migration. None stands for the setting in datacenter.cfg.
+
+    online:    a running guest may be moved.
+    max_pause: seconds for which it may stand still.
+    limit:     KiB per second; 0 for no limit.
+    """
+
+    online: bool
+    max_pause: float
+    dry_run: bool
+    network: str | None = None
+    secure: bool | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """A migration that has passed the source's checks.
+
+    guest:      with the text from which the target builds the same machine.
+    local:      the volumes to copy, by the disk's key.
+    generation: if the disks stay here as the copy of a replication job, its generation; otherwise "".
+    """
+
+    guest: Guest
+    machine: Machine
+    local: dict[str, Volume]
+    identities: dict[str, str]
+    storages: Storages
+    target: Node
+    route: Route
+    address: str
+    generation: str
+
+
+async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Wishes) -> Answer:
+    """Move a guest to another node. After any error except OutcomeUnknown, it is still here."""
+    if wishes.dry_run:
+        plan = await _plan(host, vmid, node, wishes)
+        offer = Offer(plan.guest, plan.route, plan.address, dict.fromkeys(plan.local, 0), b"", plan.identities)
+        processor = await _read_processor(host.running(vmid))
+        answer = await host.exchange.ask(plan.target, "check-arrival", offer=asdict(offer), processor=processor)
+        return _describe(plan, processor is not None, answer["address"], None)
+    async with host.occupy(vmid, f"it is moving to {node}", caller, state="moving", peer=node) as activity:
+        plan = await _plan(host, vmid, node, wishes)
+        try:
+            return await _Departure(host, activity, plan, wishes.max_pause).run()
+        except (ClientError, OSError) as error:
+            host.note(vmid, f"the migration to {node} failed: {as_client_error(error).message}")
+            raise
+
+
+async def _plan(host: Host, vmid: int, node: str, wishes: Wishes) -> _Plan:
+    guest, instance = await host.require_own(vmid), host.running(vmid)
+    me, target = await tree.require_node(host.cluster), await tree.require_node(host.cluster, node)
+    if target["local"]:
+        raise Conflict(f"guest {vmid} is already on {node}")
+    require_majority(await host.cluster.status(), "a migration")
+    if instance is not None and not wishes.online:
+        raise UsageError(f"guest {vmid} is running", "add --online, or shut it down first")
+    if instance is not None and (instance.process.is_paused() or await instance.read_status() != "running"):
+        raise Conflict(f"guest {vmid} is paused", "start or stop it first")
+    storages, files = await host.read_storages(), await tree.read_files(host.cluster, [datacenter.PATH, jobs.PATH])
+    machine, local = await read_local_disks(host, guest, storages)
+    await _check_nothing_stays(host, guest, storages, local)
+    route = read_route(files[datacenter.PATH].text)
+    try:
+        route = Route(
+            route.network if wishes.network is None else parse_network(wishes.network),
+            route.secure if wishes.secure is None else wishes.secure,
+            route.limit if wishes.limit is None else wishes.limit,
+        )
+    except ValueError as error:
+        raise UsageError(f"invalid network: {error}") from None
+    turns = local and any((job.vmid, job.target) == (vmid, node) for job in jobs.read_jobs(files[jobs.PATH].text))
+    address = await channels.own_address(host, me, route.network)
+    guest = guest._replace(text=instance.text) if instance else guest
+    identities = {key: await asyncio.to_thread(host.volumes.identify, volume) for key, volume in local.items()}
+    return _Plan(guest, machine, local, identities, storages, target, route, address, new_generation() if turns else "")
+
+
+async def read_local_disks(host: Host, guest: Guest, storages: Storages) -> tuple[Machine, dict[str, Volume]]:
+    """Return a guest's present hardware and its local volumes. Raises ClientError if they cannot be copied."""
+    machine = parse_machine(guest.vmid, guest.text)
+    local = storages.local_volumes(machine.disks)
+    if (instance := host.running(guest.vmid)) is not None:
+        machine = parse_machine(guest.vmid, instance.text)
+        if storages.local_volumes(machine.disks) != local:
+            raise Conflict(f"the local disks in {guest.vmid}.conf have changed since its start", "restart the guest")
+    for disk in (disk for disk in machine.disks if disk.key in local):
+        if local[disk.key].owner != guest.vmid or disk.read_only:
+            text = f"{disk.key}: the local volume {local[disk.key]} is read-only or belongs to another guest"
+            raise ConfigRefused(text, "move it to a shared storage")
+    return machine, local
+
+
+async def _check_nothing_stays(host: Host, guest: Guest, storages: Storages, local: Mapping[str, Volume]) -> None:
+    """Raise ConfigRefused if a migration would lose data or leave it behind."""
+    for key, name in guest.keys.items():
+        if key.startswith("unused") and not storages.find(name.partition(":")[0]).shared:
+            raise ConfigRefused(f"{key}: the local volume {name} would stay behind", "attach it, or remove that line")
+    for key, volume in local.items():
+        if await asyncio.to_thread(host.volumes.has_snapshots, volume) or snapshot_names(guest.text):
+            raise ConfigRefused(f"{key}: the snapshots of the local volume {volume} would be lost", "remove them first")
+
+
+@asynccontextmanager
+async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) -> AsyncIterator[Instance]:
+    """Yield the guest's QEMU, or start one that only has its local disks."""
+    if (instance := host.running(machine.vmid)) is not None:
+        yield instance
+        return
+    disks = [disk for disk in machine.disks if disk.key in local]
+    images = {disk.key: partial(host.volumes.open, local[disk.key], direct=disk.direct) for disk in disks}
+    instance = await host.launcher.launch_disks(machine.vmid, images)
+    try:
+        yield instance
+    finally:
+        await instance.quit()
+
+
+async def _read_processor(instance: Instance | None) -> dict[str, str] | None:
+    if instance is None:
+        return None
+    chipset = await instance.execute("qom-get", {"path": "/machine", "property": "type"})
+    return asdict(Processor(chipset.removesuffix("-machine"), processor_vendor()))
+
+
+def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> Answer:
+    return {
+        "from": plan.guest.node,
+        "node": plan.target["name"],
+        "online": online,
+        "type": "secure" if plan.route.secure else "insecure",
+        "address": address,
+        "disks": [str(volume) for volume in plan.local.values()],
+        "pause_s": pause,
+    }
+
+
+class _Departure:
+    """One migration, after its checks."""
+
+    def __init__(self, host: Host, activity: Activity, plan: _Plan, max_pause: float) -> None:
+        self._host, self._activity, self._plan, self._max_pause = host, activity, plan, max_pause
+        self._guest = host.running(plan.guest.vmid)
+        self._key = os.urandom(KEY_BYTES)
+        self._sizes: dict[str, int] = {}
+        self._address = ""
+        self._released = False  # the target may have everything
+        self._pause: float | None = None
+        self._confirmed = False  # the target has the guest for good
+
+    async def run(self) -> Answer:
+        host, activity, plan = self._host, self._activity, self._plan
+        failure: ClientError | OSError = Failed(f"{plan.target['name']} did not take the guest")
+        try:
+            if self._guest is None and not plan.local:
+                await self._hand_over(None)
+            else:
+                async with open_disks(host, plan.machine, plan.local) as instance:
+                    await self._hand_over(instance)
+        except (ClientError, OSError) as error:
+            failure = error
+        if not self._confirmed and (not self._released or await tree.void(host.cluster, plan.guest, activity.on_doubt)):
+            raise await self._keep(as_client_error(failure))
+        if self._guest is not None:
+            await self._guest.kill()
+        await self._leave()
+        return _describe(plan, self._guest is not None, self._address, self._pause)
+
+    async def _hand_over(self, instance: Instance | None) -> None:
+        """Copy the guest, and wait for the target's confirmation. instance: None if there is nothing to copy."""
+        plan = self._plan
+        self._sizes = await read_sizes(instance, plan.local) if instance else {}
+        offer = asdict(Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities))
+        processor, call = await _read_processor(self._guest), self._host.exchange.call
+        async with call(plan.target, "arrive", offer=offer, processor=processor, generation=plan.generation) as target:
+            ready = await self._wait_until_ready(target)
+            if instance is None:
+                await self._release_disks(target)
+                await self._wait_for_confirmation(target)
+                return
+            sender = Sender(instance, self._activity, target, plan.address, plan.route.limit)
+            try:
+                await self._copy(sender, ready)
+                await self._wait_for_confirmation(target)
+            finally:
+                sender.disconnect()
+
+    async def _wait_until_ready(self, target: Call) -> dict[str, int]:
+        ready = await self._activity.wait_for(target, "ready")
+        self._address = ready["address"]
+        for warning in ready["warnings"]:
+            await self._activity.warn(f"{self._plan.target['name']}: {warning}")
+        return ready
+
+    async def _copy(self, sender: Sender, ports: dict[str, int]) -> None:
+        plan, activity = self._plan, self._activity
+        await activity.step(f"{plan.target['name']} is ready to receive at {self._address}")
+        await channels.install_key(sender.instance, self._key, "client")
+        if self._guest is not None:
+            await sender.pass_connection("memory", self._address, ports["memory"], self._key)
+        if plan.local:
+            await sender.attach(plan.local, self._address, ports["disks"])
+            size = await sender.mirror({key: key for key in plan.local})
+            await activity.step(f"copied {', '.join(plan.local)}: {format_size(size)}, encrypted")
+        if self._guest is None:
+            await sender.finish_mirrors()
+            await self._release_disks(sender.target)
+            return
+        await memory_transfer.configure(self._guest, "pause-before-switchover", secure=plan.route.secure)
+        await memory_transfer.send_until_paused(sender, self._max_pause, plan.route.limit)
+        await sender.finish_mirrors(SILENCE + self._max_pause)
+        await self._release_memory(self._guest)
+
+    async def _release_disks(self, target: Call) -> None:
+        self._activity.check()
+        self._released = True
+        await target.send("complete")
+
+    async def _release_memory(self, instance: Instance) -> None:
+        """Send the last part. If QEMU ends meanwhile, the target may still have received all of it."""
+        self._released = True
+        with suppress(QemuGone):
+            await instance.execute("migrate-continue", {"state": "pre-switchover"})
+            if await memory_transfer.wait_until_ended(instance) != "completed":
+                raise Failed("copying the last part of the memory failed")
+
+    async def _wait_for_confirmation(self, target: Call) -> None:
+        try:
+            await asyncio.wait_for(target.expect("running"), SILENCE)
+            if self._guest is not None:
+                self._pause = round(asyncio.get_running_loop().time() - self._guest.stopped_at, 3)
+        except TimeoutError:
+            if await tree.void(self._host.cluster, self._plan.guest, self._activity.on_doubt):
+                raise Failed(f"{self._plan.target['name']} has not taken the guest within {SILENCE:g} s") from None
+        await asyncio.wait_for(target.expect("done"), _TIDYING)
+        self._confirmed = True
+
+    async def _keep(self, failure: ClientError) -> ClientError:
+        """Let the guest continue here. Return the error for the caller."""
+        fate = "stays"
+        if self._guest is not None:
+            try:
+                await resume_after_migration(self._guest)
+                fate = "continues to run"
+            except QemuGone:
+                fate = "does not respond" if self._guest.process.exists() else "has crashed"
+        kind = Failed if isinstance(failure, ContactLost) else type(failure)
+        text = f"{failure.message}; guest {self._plan.guest.vmid} {fate} on {self._plan.guest.node}"
+        return kind(text, "" if isinstance(failure, ContactLost) else failure.hint)
+
+    async def _leave(self) -> None:
+        """Record the move, and dispose of the local disks. Without the target's confirmation, they stay."""
+        host, activity, plan = self._host, self._activity, self._plan
+        vmid, name = plan.guest.vmid, plan.target["name"]
+        boot_list.cross_off(host.places, vmid)
+        if self._pause is not None:
+            memory = (
+                f"{format_size(plan.machine.memory << 20)}, {'encrypted' if plan.route.secure else 'not encrypted'}"
+            )
+            await activity.step(f"copied the memory: {memory}")
+        await host.announce(activity, f"was moved from {plan.guest.node} to {name}")
+        if not self._confirmed:
+            kept = f"; its old disks are still on {plan.guest.node}" if plan.local else ""
+            await activity.warn(f"{name} owns the guest, but has not confirmed that it runs{kept}")
+            return
+        try:
+            await asyncio.to_thread(self._dispose_of_disks)
+        except (ClientError, OSError) as error:
+            await activity.warn(f"the old disks on {plan.guest.node} remain: {as_client_error(error).message}")
+            return
+        if plan.generation:
+            await activity.step(f"{plan.guest.node} keeps the old disks as a copy, which {name} updates from now on")
+
+    def _dispose_of_disks(self) -> None:
+        host, plan = self._host, self._plan
+        remove_record(host.places.record(plan.guest.vmid, "unchanged"))
+        if plan.generation:
+            sizes = {str(volume): self._sizes[key] for key, volume in plan.local.items()}
+            copy = Copy(plan.generation, int(time.time()), plan.machine.smbios.get("uuid", ""), sizes)
+            host.copies.demote(plan.guest.vmid, copy, plan.storages)
+        else:
+            for volume in plan.local.values():
+                host.volumes.remove(volume)
+
+
+async def resume_after_migration(instance: Instance) -> None:
+    """End what is left of a migration, and let the guest run. This node must know that it owns it. Raises Failed."""
+    await memory_transfer.cancel(instance)
+    await clean_up(instance)
+    if await instance.read_status() == "postmigrate":
+        await instance.resume(announce=True)

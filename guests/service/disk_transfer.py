@@ -1,0 +1,186 @@
+"""Copies disks from one QEMU to another: the target exports them over NBD, and the source mirrors into the exports.
+
+A mirror works in the background, so a slow or broken network never delays the guest. Source: QEMU's
+docs/interop/live-block-operations.rst.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import socket
+import time
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import Any
+
+from clusterd.cli.output import format_size
+from clusterd.client import Failed
+from guests.cluster.calls import Call
+from guests.qemu.instance import Instance
+from guests.qemu.monitor import TIMEOUT, QemuGone, QemuRefused
+from guests.service import channels
+from guests.service.activity import Activity
+from guests.service.channels import SILENCE, TLS
+
+TEMPORARY = "tmp-"
+"""The prefix of the block nodes that exist only during a transfer."""
+_STALL = 60.0  # seconds for which a job may make no progress, for example because the target's QEMU hangs
+_ZEROING = 6 * 3600.0  # the same at its start, when it fills the target with zeros and reports nothing
+
+
+async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
+    """Return QEMU's description of each block node, by name."""
+    return {node["node-name"]: node for node in await instance.execute("query-named-block-nodes", {"flat": True})}
+
+
+async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:
+    """Return the bytes that the guest sees of each disk."""
+    nodes = await read_nodes(instance)
+    return {key: nodes[key]["image"]["virtual-size"] for key in keys}
+
+
+async def export_disks(instance: Instance, keys: Collection[str], address: str) -> int:
+    """Let the QEMU that has the same key write to these disks. Return the TCP port."""
+    with channels.listen(address) as listener:
+        await instance.execute("getfd", {"fdname": "nbd"}, descriptor=listener.fileno())
+        port: int = listener.getsockname()[1]
+    await instance.execute("nbd-server-start", {"addr": {"type": "fd", "data": {"str": "nbd"}}, "tls-creds": TLS})
+    for key in keys:
+        await instance.execute(
+            "block-export-add", {"type": "nbd", "id": f"e-{key}", "node-name": key, "writable": True}
+        )
+    return port
+
+
+async def clean_up(instance: Instance) -> None:
+    """Remove all that a transfer has added to QEMU, also one of an earlier service. Raises QemuGone."""
+    instance.key_file.unlink(missing_ok=True)
+    deadline = time.monotonic() + TIMEOUT
+    while jobs := await instance.execute("query-jobs"):
+        if time.monotonic() > deadline:
+            raise QemuGone(f"QEMU has not ended its jobs within {TIMEOUT:g} s")
+        for job in jobs:
+            await instance.attempt("job-dismiss" if job["status"] == "concluded" else "job-cancel", {"id": job["id"]})
+        await instance.wait_change(0.01)
+    await instance.attempt("nbd-server-stop")
+    for name in await read_nodes(instance):
+        if name.startswith(TEMPORARY):
+            await instance.attempt("blockdev-del", {"node-name": name})
+    for fdset in await instance.execute("query-fdsets"):
+        if any(one.get("opaque") == TEMPORARY for one in fdset["fds"]):
+            await instance.attempt("remove-fd", {"fdset-id": fdset["fdset-id"]})
+    await instance.attempt("object-del", {"id": TLS})
+
+
+class Sender:
+    """The source's side of a transfer.
+
+    target: the call to the other node's service.
+    source: this node's address.
+    limit:  KiB per second for all disks together, or 0.
+    """
+
+    def __init__(self, instance: Instance, activity: Activity, target: Call, source: str, limit: int) -> None:
+        self.instance, self.activity, self.target = instance, activity, target
+        self._source = source
+        self._limit = limit
+        self._connections: list[socket.socket] = []
+
+    def check(self) -> None:
+        """Raise ClientError if the transfer should end: the target has failed, or the operation was aborted."""
+        self.activity.check()
+        if self.target.finished or self.target.lost:
+            while self.target.poll():  # raises the target's error
+                pass
+            raise Failed(f"{self.target.name} has ended the transfer")
+        failures = select.poll()  # QEMU would notice only at its next write
+        for connection in self._connections:
+            failures.register(connection, 0)
+        if failures.poll(0):
+            raise Failed(f"the connection to {self.activity.peer} has failed")
+
+    async def pass_connection(self, name: str, address: str, port: int, key: bytes | None = None) -> None:
+        """Connect to the target, and give QEMU the connection under a name."""
+        self._connections.append(connection := await channels.connect(self._source, address, port, key))
+        await self.instance.execute("getfd", {"fdname": name}, descriptor=connection.fileno())
+
+    async def attach(self, keys: Collection[str], address: str, port: int) -> None:
+        """Open the target's exports."""
+        for key in keys:
+            await self.pass_connection("nbd", address, port)
+            options = {"driver": "nbd", "node-name": _far(key), "export": key, "tls-creds": TLS, "discard": "unmap"}
+            # The guest stands still during the handshake, so a target that hangs must not prolong it.
+            timer = asyncio.get_running_loop().call_later(SILENCE, self.disconnect)
+            try:
+                await self.instance.execute("blockdev-add", {**options, "server": {"type": "fd", "str": "nbd"}})
+            except QemuRefused as error:
+                raise Failed(f"cannot open {key} on {self.activity.peer}: {error.message}") from None
+            finally:
+                timer.cancel()
+
+    async def mirror(self, sources: Mapping[str, str], sync: str = "full") -> int:
+        """Copy until the exports are nearly equal to the disks; the mirrors then keep them so. Return the bytes.
+
+        sources: the key of an export -> the block node to copy.
+        sync:    `top` copies only what the node itself contains, without its backing node.
+        """
+        speed = (self._limit << 10) // max(1, len(sources))
+        for key, node in sources.items():
+            job = {"job-id": key, "device": node, "target": _far(key), "auto-dismiss": False}
+            await self.instance.execute("blockdev-mirror", {**job, "sync": sync, "speed": speed})
+        return await self.wait_for_jobs("ready")
+
+    async def finish_mirrors(self, timeout: float | None = None) -> None:
+        """Copy the rest, wait until it is on the target's disks, and end the mirrors. timeout: seconds."""
+        for job in await self.read_jobs():
+            await self.instance.execute("block-job-set-speed", {"device": job["id"], "speed": 0})
+            await self.instance.execute("block-job-cancel", {"device": job["id"]})  # a ready mirror completes first
+        try:
+            await asyncio.wait_for(self.wait_for_jobs("concluded"), timeout)
+        except TimeoutError:
+            raise Failed(f"{self.activity.peer} has not written the last blocks within {timeout:g} s") from None
+
+    async def read_jobs(self) -> list[dict[str, Any]]:
+        """Return QEMU's jobs. Raises Failed if one of them has failed."""
+        jobs: list[dict[str, Any]] = await self.instance.execute("query-jobs")
+        for job in jobs:
+            if "error" in job:
+                raise Failed(f"copying {job['id']} to {self.activity.peer} failed: {job['error']}")
+        return jobs
+
+    async def wait_for_jobs(self, status: str) -> int:
+        """Wait until all jobs have this status, and dismiss them if they have concluded. Return their bytes."""
+        loop = asyncio.get_running_loop()
+        seen, seen_at = -1, loop.time()
+        while True:
+            jobs = await self.read_jobs()
+            self.check()
+            done, total = (sum(int(job[f"{name}-progress"]) for job in jobs) for name in ("current", "total"))
+            if all(job["status"] == status for job in jobs):
+                break
+            if done != seen:
+                seen, seen_at = done, loop.time()
+            elif loop.time() > seen_at + (limit := _STALL if done else _ZEROING):
+                raise Failed(f"copying to {self.activity.peer} has made no progress for {limit:g} s")
+            await self.activity.progress(f"disks: {format_size(done)} of {format_size(total)}")
+            await self.instance.wait_change()
+        for job in jobs if status == "concluded" else ():
+            await self.instance.execute("job-dismiss", {"id": job["id"]})
+        return total
+
+    def disconnect(self) -> None:
+        """Break the connections, so that QEMU no longer waits for the target."""
+        while self._connections:
+            with self._connections.pop() as connection, suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+    async def close(self) -> None:
+        """End the transfer, whether or not it is complete."""
+        self.disconnect()
+        with suppress(QemuGone):
+            await clean_up(self.instance)
+
+
+def _far(key: str) -> str:
+    return f"{TEMPORARY}far-{key}"

@@ -1,0 +1,54 @@
+"""Makes sure that the guard runs before a protected guest does (guests/fencing/guard.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Mapping
+
+from clusterd.client import Failed
+from clusterd.host.process_stat import read_stat
+from guests.cluster.majority import require_majority
+from guests.config.machine import Machine
+from guests.config.storage import Volume
+from guests.fencing import guard, watchdog
+from guests.qemu.places import Process, read_record, write_record
+from guests.qemu.programs import run_program
+from guests.service.host import Host
+
+
+def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:
+    """Return a sentence for each shared disk to which the host's cache could write after the guest was killed."""
+    writable = (disk for disk in machine.disks if disk.volume and not disk.read_only)
+    return [f"{disk.key} needs cache=none" for disk in writable if volumes[disk.key].storage.shared and not disk.direct]
+
+
+async def check_fencing(host: Host) -> None:
+    """Raise Failed if this host cannot guarantee the end of its protected guests. A lab only pretends to."""
+    if host.places.in_lab:
+        return
+    obstacle = await asyncio.to_thread(watchdog.find_obstacle) if host.launcher.uses_systemd else "it has no systemd"
+    if obstacle:
+        raise Failed(f"{(await host.cluster.connect()).node_name} cannot run protected guests: {obstacle}")
+
+
+async def start_guard(host: Host) -> None:
+    """Start the guard, unless it is running. Raises Failed, and NoQuorum if it would stop a guest at once."""
+    hint = "to run it anyway, first use `clusterctl guest unprotect`"
+    require_majority(await host.cluster.status(), "a protected guest", hint)
+    await check_fencing(host)
+    await keep_guard(host)
+
+
+async def keep_guard(host: Host) -> None:
+    """Start the guard again if it has ended while a guest's QEMU was starting, when there was nothing to kill."""
+    if not host.places.in_lab:
+        await asyncio.to_thread(run_program, "systemctl", "start", guard.UNIT)
+        return
+    record = host.places.run / "guard"
+    if not ((known := read_record(record)) and Process(*known).exists()):
+        words = ["guard", "--socket", host.cluster.path, "--lab", str(host.places.lab)]
+        child = subprocess.Popen([sys.executable, "-m", "guests", *words], stdin=subprocess.DEVNULL)
+        child.returncode = 0  # prevents a warning: it outlives this process
+        write_record(record, Process(child.pid, read_stat(child.pid).start))

@@ -1,0 +1,195 @@
+"""Holds what all operations of the service share: the cluster, this node's QEMUs, and the operations in progress.
+
+The owner's service carries out every operation on a guest, one at a time. So no lock is stored anywhere, and none can
+outlive a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from clusterd.client import AsyncClient, ClientError, Conflict, Failed
+from guests.cluster import reports, tree
+from guests.cluster.calls import Call, Exchange
+from guests.cluster.reports import GuestState, Report, Trouble
+from guests.cluster.tree import Guest
+from guests.config import storage
+from guests.config.storage import Storages
+from guests.fencing.timing import Absences
+from guests.qemu.instance import Instance
+from guests.qemu.launcher import Launcher
+from guests.qemu.places import Places
+from guests.qemu.volumes import Volumes
+from guests.service.activity import SERVICE, Activity, Busy, Caller, Rank
+from guests.service.copies import Copies
+
+if TYPE_CHECKING:
+    from structlog.stdlib import BoundLogger
+
+_ABORT_TIMEOUT = 30.0  # seconds to wait for the end of an operation that was aborted
+
+
+class Host:
+    """The service of one node.
+
+    instances:  the QEMUs of guests, by number. One that has just ended may still be listed.
+    activities: the operations in progress, by guest.
+    troubles:   what needs attention, by guest and subject.
+    changed:    set when a guest, its file or the cluster may have changed; the supervisor waits for it.
+    """
+
+    def __init__(
+        self, socket: str, places: Places, log: BoundLogger, on_request: Callable[[Host, Call, dict[str, Any]], None]
+    ) -> None:
+        self.cluster = AsyncClient(socket, name="clusterd-guests")
+        self.exchange = Exchange(self.cluster, lambda call, request: on_request(self, call, request))
+        self.places, self.log = places, log
+        self.changed = asyncio.Event()
+        self.volumes = Volumes(places)
+        self.launcher = Launcher(places, self.volumes, self.changed.set)
+        self.copies = Copies(places, self.volumes)
+        self.instances: dict[int, Instance] = {}
+        self.activities: dict[int, Activity] = {}
+        self.troubles: dict[tuple[int, str], Trouble] = {}
+        self.absences = Absences()
+        self.is_stopping = False
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._publishing = asyncio.Lock()
+        self._published: tuple[Report | None, float] = None, 0.0
+
+    def spawn(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[None]:
+        """Run a coroutine in the background, and log its failure."""
+
+        async def run() -> None:
+            try:
+                await work
+            except (ClientError, OSError) as error:
+                self.log.warning(as_client_error(error).message)
+            except Exception:
+                self.log.exception("internal error")
+
+        task = asyncio.create_task(run())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def running(self, vmid: int) -> Instance | None:
+        instance = self.instances.get(vmid)
+        return None if instance is None or instance.ended.is_set() else instance
+
+    @asynccontextmanager
+    async def occupy(
+        self,
+        vmid: int,
+        what: str,
+        caller: Caller = SERVICE,
+        rank: Rank = Rank.NORMAL,
+        state: str = "",
+        peer: str = "",
+    ) -> AsyncIterator[Activity]:
+        """Reserve a guest for an operation; see Activity. Raises Busy if another one has it."""
+        deadline = time.monotonic() + _ABORT_TIMEOUT
+        while (other := self.activities.get(vmid)) is not None:
+            yields = other.rank < rank or other.is_ending
+            if not yields or other.state == "undecided" or time.monotonic() > deadline:
+                raise Busy(f"guest {vmid} is busy: {other.what}", other.detail, busy=True)
+            other.aborted = other.aborted or what
+            with suppress(TimeoutError):
+                await asyncio.wait_for(other.ended.wait(), 1.0)
+        if self.is_stopping:
+            raise Failed("clusterd-guests is stopping")
+        activity = self.activities[vmid] = Activity(vmid, what, caller, rank, self.changed.set, state, peer)
+        self.changed.set()
+        try:
+            yield activity
+        finally:
+            del self.activities[vmid]
+            activity.ended.set()
+            self.changed.set()
+
+    async def require_own(self, vmid: int) -> Guest:
+        """Return a guest of this node, by a linearizable read. Raises NotFound, Conflict and NoQuorum."""
+        guest = await tree.require_guest(self.cluster, vmid)
+        if guest.node != (await tree.require_node(self.cluster))["name"]:
+            raise Conflict(f"guest {vmid} belongs to {guest.node} now", "run the command again")
+        if lock := guest.keys.get("lock"):
+            hint = f"if no other program uses it, remove that line: clusterctl fs edit {guest.path}"
+            raise Conflict(f"{vmid}.conf has the line `lock: {lock[:40]}`", hint)
+        return guest
+
+    async def read_storages(self) -> Storages:
+        text = (await tree.read_file(self.cluster, storage.PATH)).text
+        return Storages(text, (await tree.require_node(self.cluster))["name"])
+
+    def note(self, vmid: int, text: str) -> None:
+        """Add a line to the guest's log and to the service's."""
+        self.log.info(f"guest {vmid}: {text}")
+        with suppress(OSError), self.places.log(vmid).open("a") as file:
+            file.write(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n")
+
+    async def announce(self, activity: Activity, text: str) -> None:
+        """Record what has happened to a guest in the logs and in the cluster's history. text: starts with a verb."""
+        user = activity.caller.user
+        text += f" (by {user})" if user else ""
+        self.note(activity.vmid, text)
+        with suppress(ClientError):
+            await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterctl" if user else "clusterd")
+
+    def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
+        """Report a problem until it is replaced, or withdraw it."""
+        if trouble != self.troubles.pop((vmid, subject), None):
+            self.changed.set()
+            if trouble is not None:
+                self.note(vmid, trouble.text.removeprefix(f"guest {vmid}").lstrip(": "))
+        if trouble is not None:
+            self.troubles[vmid, subject] = trouble
+
+    async def publish(self) -> None:
+        """Publish this node's report if it has changed or is getting old."""
+        async with self._publishing:
+            states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
+            busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
+            report = Report(0, 0, busy, self.copies.times(), sorted(self.troubles.values()))
+            last, when = self._published
+            if report != last or time.monotonic() > when + reports.INTERVAL / 2:
+                data = report._replace(time=int(time.time()), memory=available_memory()).encode()
+                with suppress(ClientError):
+                    await self.cluster.set_value(reports.KEY, data)
+                    self._published = report, time.monotonic()
+
+    def on_reconnect(self) -> None:
+        """Publish again soon, because a restarted daemon has no status values."""
+        self._published = None, 0.0
+        self.changed.set()
+
+    def _state_of(self, vmid: int) -> GuestState:
+        instance, activity = self.running(vmid), self.activities.get(vmid)
+        since = instance.since if instance else 0
+        if activity is not None and activity.state:
+            return GuestState(activity.state, since, activity.peer, activity.detail)
+        if instance is None:
+            return GuestState()
+        if instance.process.is_paused():
+            return GuestState("paused", since, detail="its node is not part of a majority" if instance.patience else "")
+        if instance.status == "running":
+            return GuestState("running", since)
+        return GuestState("paused", since, detail="a disk is full or has failed" * (instance.status == "io-error"))
+
+
+def available_memory() -> int:
+    """Return the MiB that this host can give to new processes without swapping."""
+    return int(Path("/proc/meminfo").read_text().partition("MemAvailable:")[2].split()[0]) >> 10
+
+
+def as_client_error(error: ClientError | OSError) -> ClientError:
+    """Translate an error of this host's files or sockets for the person who reads it."""
+    if isinstance(error, ClientError):
+        return error
+    return Failed(
+        f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error) or "timed out"
+    )

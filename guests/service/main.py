@@ -1,0 +1,84 @@
+"""Runs the service until it receives a signal. Its guests continue to run after that."""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import signal
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from clusterd.client import ClientError
+from clusterd.host.systemd import Notifier
+from guests.cluster import reports
+from guests.qemu.places import Places
+from guests.service import cold_start, operations, recovery
+from guests.service.host import Host
+from guests.service.supervisor import Supervisor
+
+if TYPE_CHECKING:
+    from structlog.stdlib import BoundLogger
+
+_RECONNECT = 0.1  # seconds
+_LAST_SECONDS = 8.0  # for operations in progress to abort; the next service finishes the others
+
+
+def run_service(socket: str, places: Places, log: BoundLogger) -> int:
+    """Run the service and return the exit status: 0 after a signal, 1 after an internal error, 2 if it cannot run."""
+    os.umask(0o077)
+    try:
+        for folder in (places.run, places.state):
+            folder.mkdir(parents=True, exist_ok=True)
+        fcntl.flock(os.open(places.run, os.O_RDONLY | os.O_CLOEXEC), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        log.error(f"another clusterd-guests is already using {places.run}")
+        return 2
+    except OSError as error:
+        log.error(f"{error.filename}: {error.strerror}")
+        return 2
+    return asyncio.new_event_loop().run_until_complete(_serve(socket, places, log))
+
+
+async def _serve(socket: str, places: Places, log: BoundLogger) -> int:
+    loop, stop, notifier = asyncio.get_running_loop(), asyncio.Event(), Notifier()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    host = Host(socket, places, log, operations.on_request)
+    await recovery.adopt(host)
+    log.info(f"started; guests that are running: {', '.join(map(str, sorted(host.instances))) or 'none'}")
+    booting = host.spawn(cold_start.start_after_boot(host))
+    tasks = [host.spawn(work) for work in (_stay_in_group(host), _supervise(host), stop.wait())]
+    notifier.ready("managing this node's guests")
+    await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    notifier.stopping("stopping")
+    booting.cancel()
+    tasks[1].cancel()
+    await _abort_operations(host)
+    with suppress(ClientError):
+        await host.cluster.set_value(reports.KEY, b"", timeout=1.0)
+    return 0 if stop.is_set() else 1
+
+
+async def _stay_in_group(host: Host) -> None:
+    while True:
+        with suppress(ClientError):
+            await host.exchange.follow()
+        await asyncio.sleep(_RECONNECT)
+        host.on_reconnect()
+
+
+async def _supervise(host: Host) -> None:
+    await host.exchange.joined.wait()  # a report tells others that they can call this node
+    await Supervisor(host).run()
+
+
+async def _abort_operations(host: Host) -> None:
+    host.is_stopping = True
+    for activity in host.activities.values():
+        activity.aborted = "clusterd-guests is stopping"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_LAST_SECONDS):
+            while host.activities:
+                await next(iter(host.activities.values())).ended.wait()
+                await asyncio.sleep(_RECONNECT)  # its caller gets the answer

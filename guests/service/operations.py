@@ -1,0 +1,80 @@
+"""Lists the operations that commands and other services can call, and answers their calls."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import cache
+from typing import Any
+
+from pydantic import ConfigDict, ValidationError, validate_call
+
+from clusterd.client import ClientError, Failed, UsageError
+from guests.cluster.calls import Call
+from guests.cluster.overview import require_own_management
+from guests.service import arrival, console, creation, departure, power, protecting, replication, takeover
+from guests.service.activity import Caller
+from guests.service.host import Host, as_client_error
+from guests.service.power import Answer
+
+Operation = Callable[..., Awaitable[Answer]]
+OPERATIONS: dict[str, Operation] = {
+    "create": creation.create,
+    "destroy": creation.destroy,
+    "start": power.start,
+    "shutdown": power.shut_down,
+    "stop": power.stop,
+    "reset": power.reset,
+    "console": console.console,
+    "log": console.read_log,
+    "migrate": departure.migrate,
+    "check-arrival": arrival.check_arrival,
+    "arrive": arrival.arrive,
+    "take": takeover.take,
+    "protect": protecting.protect,
+    "unprotect": protecting.unprotect,
+    "check-standby": protecting.check_standby,
+    "replicate": replication.replicate,
+    "receive-copy": replication.receive_copy,
+    "stop-copying": replication.stop_copying,
+    "remove-copy": replication.remove_copy,
+}
+"""Each takes the host, the caller, and the arguments of the request, which are checked against its annotations."""
+
+
+def on_request(host: Host, call: Call, request: dict[str, Any]) -> None:
+    host.spawn(_answer(host, call, request))
+
+
+async def _answer(host: Host, call: Call, request: dict[str, Any]) -> None:
+    try:
+        await call.send("accepted")
+        try:
+            kind, fields = "done", await _run(host, call, request)
+        except (ClientError, OSError) as error:
+            kind, fields = "error", as_client_error(error).as_dict()
+        except Exception:
+            host.log.exception("internal error")
+            kind, fields = "error", Failed("internal error in clusterd-guests", "see its log").as_dict()
+        await host.publish()  # so that the caller's next command sees the result
+        await call.send(kind, **fields)
+    finally:
+        host.exchange.forget(call)
+
+
+async def _run(host: Host, call: Call, request: dict[str, Any]) -> Answer:
+    name, arguments = str(request.get("operation"))[:40], request.get("arguments")
+    if name not in OPERATIONS or not isinstance(arguments, dict):
+        raise UsageError(f"this version of clusterd-guests does not know the operation {name}", "update all nodes")
+    await require_own_management(host.cluster)
+    if call.lost or call.cancelled:
+        raise Failed("aborted on request")
+    try:
+        return await _checked(name)(host, Caller(call, str(request.get("user", ""))[:200]), **arguments)
+    except ValidationError as error:  # its text could contain a key
+        place = ".".join(map(str, error.errors()[0]["loc"]))[:80]
+        raise UsageError(f"invalid argument {place} for {name}", "update all nodes") from None
+
+
+@cache
+def _checked(name: str) -> Operation:
+    return validate_call(OPERATIONS[name], config=ConfigDict(arbitrary_types_allowed=True))  # type: ignore[call-overload,no-any-return]

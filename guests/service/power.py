@@ -1,0 +1,164 @@
+"""Starts, shuts down, stops and resets the guests of this node."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, Timeout
+from guests.cluster import tree
+from guests.cluster.tree import Change, Guest
+from guests.config.guest_file import is_set
+from guests.config.machine import parse_machine
+from guests.config.protection import parse_protection, protection_path
+from guests.qemu.instance import Instance
+from guests.qemu.places import remove_record
+from guests.service import boot_list
+from guests.service.activity import Activity, Caller, Rank
+from guests.service.guarding import find_cached_disks, keep_guard, start_guard
+from guests.service.host import Host
+
+Answer = dict[str, object]
+
+
+async def start(host: Host, caller: Caller, vmid: int) -> Answer:
+    """Start a guest, or let a paused one continue."""
+    async with host.occupy(vmid, "it is starting", caller) as activity:
+        changed = await start_guest(host, activity, "was started")
+        boot_list.cross_off(host.places, vmid)
+        return {"changed": changed}
+
+
+async def start_guest(host: Host, activity: Activity, event: str) -> bool:
+    """Start the guest of an activity. Return False if it was running. Raises ClientError and OSError.
+
+    event: for the history, such as `was started`.
+    """
+    guest = await host.require_own(activity.vmid)
+    if (instance := host.running(guest.vmid)) is not None:
+        return await _resume(host, activity, guest, instance)
+    if is_set(guest.keys, "template"):
+        raise Failed(f"{guest.vmid}.conf: template: a template cannot be started")
+    activity.state = "starting"
+    machine = parse_machine(guest.vmid, guest.text)
+    volumes = (await host.read_storages()).volumes(machine.disks)
+    patience = await _claim(host, guest, find_cached_disks(machine, volumes))
+    await asyncio.to_thread(remove_record, host.places.record(guest.vmid, "unchanged"))
+    instance = await host.launcher.launch_guest(machine, guest.text, volumes, incoming=False, patience=patience)
+    host.instances[guest.vmid] = instance
+    try:
+        if patience:
+            await keep_guard(host)
+        await host.require_own(guest.vmid)  # this node may have been cut off while QEMU started
+        await instance.resume()
+    except BaseException:
+        await instance.quit()
+        raise
+    host.set_trouble(guest.vmid, "run", None)
+    if machine.ignored:
+        await activity.warn(f"not applied: {', '.join(machine.ignored)}")
+    await host.announce(activity, f"{event} on {guest.node}")
+    return True
+
+
+async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
+    """Void every takeover or migration that may still be on its way. Return the guest's patience, or 0.
+
+    obstacles: the reasons why the guest must not run if it is protected.
+    """
+    change, path = tree.touch(guest), protection_path(guest.vmid)
+    mark = await tree.read_file(host.cluster, path)
+    if protection := parse_protection(mark.text):
+        if obstacles:
+            raise ConfigRefused(f"guest {guest.vmid} is protected, so {'; '.join(obstacles)}")
+        await start_guard(host)
+        change.write(path, mark, protection._replace(node=(await tree.require_node(host.cluster))["id"]).text)
+    await change.commit(host.cluster)
+    return protection.patience if protection else 0
+
+
+async def _resume(host: Host, activity: Activity, guest: Guest, instance: Instance) -> bool:
+    if instance.process.is_paused():
+        raise Conflict(f"guest {guest.vmid} is paused by the guard or by a signal", "run `clusterctl status`")
+    status = await instance.read_status()
+    if status == "running":
+        return False
+    await tree.touch(guest).commit(host.cluster)
+    await (instance.execute("system_wakeup") if status == "suspended" else instance.resume())
+    await host.announce(activity, f"was resumed on {guest.node}")
+    return True
+
+
+async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None, force: bool) -> Answer:
+    """Press a guest's power button and wait until it is off. Needs no quorum.
+
+    timeout: seconds; None for the `down` of its key `startup`.
+    force:   then stop the guest, instead of raising Timeout.
+    """
+    async with host.occupy(vmid, "it is shutting down", caller) as activity:
+        if (instance := host.running(vmid)) is not None:
+            if instance.process.is_paused() or await instance.read_status() != "running":
+                raise Conflict(f"guest {vmid} is paused", f"run `clusterctl guest stop {vmid}`")
+            seconds = parse_machine(vmid, instance.text).startup.down if timeout is None else timeout
+            await instance.execute("system_powerdown")
+            if await _wait_until_off(activity, instance, seconds):
+                await host.announce(activity, "was shut down")
+            elif force:
+                await instance.quit()
+                await host.announce(activity, f"was stopped, because it did not shut down within {seconds:g} s")
+            else:
+                hint = f"to switch it off, run `clusterctl guest stop {vmid}`"
+                raise Timeout(f"guest {vmid} is still running after {seconds:g} s", hint)
+        await _stay_stopped(host, activity)
+        return {"changed": instance is not None}
+
+
+async def _wait_until_off(activity: Activity, instance: Instance, seconds: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while not instance.ended.is_set():
+                activity.check()
+                await instance.wait_change()
+    return instance.ended.is_set()
+
+
+async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
+    """Switch a guest off at once, and abort its shutdown or migration. Needs no quorum."""
+    async with host.occupy(vmid, "it is being stopped", caller, Rank.URGENT) as activity:
+        if (instance := host.running(vmid)) is not None:
+            await instance.quit()
+            await host.announce(activity, "was stopped")
+        elif (await tree.require_guest(host.cluster, vmid, linearizable=False)).node != (
+            await tree.require_node(host.cluster)
+        )["name"]:
+            raise Conflict(f"guest {vmid} has just moved to another node", "run the command again")
+        await _stay_stopped(host, activity)
+        return {"changed": instance is not None}
+
+
+async def _stay_stopped(host: Host, activity: Activity) -> None:
+    """Prevent automatic starts of a guest that was stopped on purpose, until its next start or the next boot."""
+    boot_list.cross_off(host.places, activity.vmid)
+    host.instances.pop(activity.vmid, None)
+    host.set_trouble(activity.vmid, "run", None)
+    path = protection_path(activity.vmid)
+    try:
+        mark = await tree.read_file(host.cluster, path)
+        protection = parse_protection(mark.text)
+        if protection and protection.node == (await tree.require_node(host.cluster))["id"]:
+            change = Change()
+            change.write(path, mark, protection._replace(node=0).text)
+            await change.commit(host.cluster)
+    except ClientError as error:
+        await activity.warn(f"if it is protected, it will be started again: {error.message}")
+
+
+async def reset(host: Host, caller: Caller, vmid: int) -> Answer:
+    """Press a guest's reset button."""
+    async with host.occupy(vmid, "it is being reset", caller) as activity:
+        instance = host.running(vmid)
+        if instance is None or instance.process.is_paused():
+            raise Conflict(f"guest {vmid} is not running", f"run `clusterctl guest start {vmid}`")
+        await instance.execute("system_reset")
+        await host.announce(activity, "was reset")
+        return {"changed": True}

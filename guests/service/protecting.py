@@ -1,0 +1,133 @@
+"""Switches the automatic restart of a guest on and off.
+
+Other nodes rely on the mark in the tree, and the guard on the patience beside the guest's QEMU. So the guard's patience
+is never longer than the mark's, and it exists whenever the mark names this node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from clusterd.client import ClientError, Conflict, OutcomeUnknown
+from guests.cluster import tree
+from guests.cluster.tree import Change, Guest
+from guests.config import jobs
+from guests.config.machine import parse_machine
+from guests.config.protection import MAX_PATIENCE, Protection, protection_path
+from guests.fencing import watchdog
+from guests.fencing.timing import MARGIN, find_quorum_obstacles
+from guests.service.activity import Activity, Caller
+from guests.service.arrival import check_machine
+from guests.service.guarding import check_fencing, find_cached_disks, keep_guard, start_guard
+from guests.service.host import Host
+from guests.service.power import Answer
+
+
+async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run: bool) -> Answer:
+    """Check the conditions, and then mark a guest for automatic restart. patience: seconds."""
+    if not 1 <= patience <= MAX_PATIENCE:
+        raise Conflict(f"the patience must be 1 to {MAX_PATIENCE} s")
+    async with host.occupy(vmid, "it is being protected", caller) as activity:
+        guest = await host.require_own(vmid)
+        nodes, copied = await _check_conditions(host, activity, guest)
+        known = (await tree.read_protections(host.cluster)).get(vmid)
+        if not dry_run and not _is_marked(host, vmid, known, patience):
+            await _mark(host, guest, patience)
+            await host.announce(activity, f"is protected, with a patience of {patience} s")
+        return {"patience_s": patience, "restart_after_s": patience + MARGIN, "nodes": nodes, "asks": copied}
+
+
+async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tuple[list[str], bool]:
+    """Return the nodes that could restart a guest, and whether they would need a copy. Raises Conflict."""
+    status, machine = await host.cluster.status(), parse_machine(guest.vmid, guest.text)
+    volumes = (await host.read_storages()).volumes(machine.disks)
+    disks = [(disk, volumes[disk.key]) for disk in machine.disks if disk.volume and not disk.cdrom]
+    local = [disk.key for disk, volume in disks if not volume.storage.shared]
+    listed = jobs.read_jobs((await tree.read_file(host.cluster, jobs.PATH)).text)
+    holders = {job.target for job in listed if job.vmid == guest.vmid}
+    obstacles = find_quorum_obstacles(status)
+    obstacles += find_cached_disks(machine, volumes)
+    if local and not holders:
+        obstacles.append(f"{local[0]} is neither on a shared storage nor replicated")
+    if (instance := host.running(guest.vmid)) and parse_machine(guest.vmid, instance.text).disks != machine.disks:
+        obstacles.append("its disks have changed since its start: restart it")
+    able, warnings = [], []
+    for node in status["nodes"]:
+        try:
+            if (await host.exchange.ask(node, "check-standby", guest=guest))["virtual"]:
+                warnings.append(
+                    f"{node['name']} is a virtual machine: if its hypervisor freezes it, a guest may run twice"
+                )
+            able += [node["name"]] if not node["local"] and (not local or node["name"] in holders) else []
+        except ClientError as error:
+            (obstacles if node["local"] else warnings).append(error.message)
+    if not able and not obstacles:
+        obstacles += ["no other node could run it", *warnings]
+    if obstacles:
+        raise Conflict(f"guest {guest.vmid} cannot be protected: {'; '.join(obstacles)}", "nothing was changed")
+    await activity.step(f"{status['quorum']['votes']['total']} votes are present, and no minority can be quorate")
+    await activity.step(
+        "its local disks are replicated" if local else "its disks are shared and bypass the hosts' caches"
+    )
+    if host.places.in_lab:
+        await activity.warn("a lab has no watchdogs: a node that hangs would not be reset")
+    else:
+        await activity.step(f"watchdogs are running on {', '.join([guest.node, *able])}")
+    for warning in warnings:
+        await activity.warn(warning)
+    return able, bool(local)
+
+
+async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
+    """Check that this node could run a protected guest."""
+    await check_fencing(host)
+    try:
+        await asyncio.to_thread(check_machine, host, parse_machine(guest.vmid, guest.text), await host.read_storages())
+    except ClientError as error:
+        raise Conflict(f"{(await tree.require_node(host.cluster))['name']} cannot run it: {error.message}") from None
+    return {"virtual": not host.places.in_lab and watchdog.is_virtual()}
+
+
+def _is_marked(host: Host, vmid: int, known: Protection | None, patience: int) -> bool:
+    """Return True if a guest is already protected with this patience."""
+    instance = host.running(vmid)
+    if known is None or known.patience != patience:
+        return False
+    return instance is None or (bool(known.node) and instance.patience == patience)
+
+
+async def _mark(host: Host, guest: Guest, patience: int) -> None:
+    instance, path = host.running(guest.vmid), protection_path(guest.vmid)
+    before = instance.patience if instance else 0
+    if instance is not None:
+        await start_guard(host)
+    node = (await tree.require_node(host.cluster))["id"] if instance else 0
+    change = tree.touch(guest)  # voids takeovers that rely on the old mark
+    change.write(path, await tree.read_file(host.cluster, path), Protection(patience, node).text)
+    if instance is None:
+        await change.commit(host.cluster)
+        return
+    instance.set_patience(min(before or patience, patience))
+    try:
+        await keep_guard(host)
+        await change.commit(host.cluster)
+    except ClientError as error:
+        if not isinstance(error, OutcomeUnknown):
+            instance.set_patience(before)
+        raise
+    instance.set_patience(patience)
+
+
+async def unprotect(host: Host, caller: Caller, vmid: int) -> Answer:
+    """Switch the automatic restart of a guest off."""
+    async with host.occupy(vmid, "its protection is being removed", caller) as activity:
+        guest, path = await host.require_own(vmid), protection_path(vmid)
+        mark = await tree.read_file(host.cluster, path)
+        change = tree.touch(guest) if mark.revision else Change()
+        change.write(path, mark, "")
+        await change.commit(host.cluster)
+        if (instance := host.running(vmid)) is not None:
+            instance.set_patience(0)
+        if mark.revision:
+            await host.announce(activity, "is no longer protected")
+        return {"changed": bool(mark.revision)}

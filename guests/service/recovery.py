@@ -1,0 +1,87 @@
+"""Continues with the QEMUs that an earlier service has left, and ends those whose guests belong elsewhere."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from clusterd.client import ClientError, Failed
+from guests.cluster import tree
+from guests.qemu.instance import Instance
+from guests.qemu.monitor import QemuGone
+from guests.service import arrival, memory_transfer
+from guests.service.activity import Activity
+from guests.service.departure import resume_after_migration
+from guests.service.disk_transfer import clean_up
+from guests.service.host import Host
+
+_RETRY = 0.2  # seconds
+_EXAMINING = 2.0  # seconds for which the service's start waits; a guest that takes longer is busy meanwhile
+
+
+async def adopt(host: Host) -> None:
+    """Find the running QEMUs. When this returns, no other operation can touch them before they are examined."""
+    for name, instance in host.launcher.find_running().items():
+        if name.isdecimal():
+            host.instances[int(name)] = instance
+        else:
+            with suppress(Failed):
+                await instance.quit()  # its transfer has lost its service
+    if guests := sorted({*host.instances, *host.places.recorded(arrival.KIND)}):
+        await asyncio.wait([host.spawn(recover(host, vmid)) for vmid in guests], timeout=_EXAMINING)
+
+
+async def recover(host: Host, vmid: int) -> None:
+    """Finish whatever was in progress for a guest."""
+    async with host.occupy(vmid, "an interrupted operation is being finished") as activity:
+        instance = host.running(vmid)
+        while instance is not None and instance.process.is_paused():  # QEMU cannot answer until the guard lets it
+            activity.check()
+            await asyncio.sleep(_RETRY)
+        if host.places.record(vmid, arrival.KIND).exists():
+            await arrival.finish_arrival(host, activity)
+        elif instance is not None:
+            with suppress(QemuGone):
+                await _recover_instance(host, activity, instance)
+
+
+async def _recover_instance(host: Host, activity: Activity, instance: Instance) -> None:
+    if await instance.read_status() in ("prelaunch", "inmigrate"):  # the guest has never run in it
+        await instance.quit()
+        return
+    await memory_transfer.cancel(instance)
+    await clean_up(instance)
+    if await instance.read_status() != "postmigrate":
+        return
+    guest = await _find_surely(host, activity)
+    me = guest is not None and guest.node == (await tree.require_node(host.cluster))["name"]
+    if guest is not None and me and await tree.void(host.cluster, guest, activity.on_doubt):
+        await resume_after_migration(instance)
+        host.note(activity.vmid, "continues here after an interrupted migration")
+    else:
+        await instance.kill()
+        host.note(activity.vmid, "has moved away during an interrupted migration")
+
+
+async def _find_surely(host: Host, activity: Activity) -> tree.Guest | None:
+    while True:
+        with suppress(ClientError):
+            return await tree.find_guest(host.cluster, activity.vmid)
+        activity.on_doubt()
+        await asyncio.sleep(_RETRY)
+
+
+async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
+    """End a QEMU whose guest belongs to another node. without_file: also if the guest has no file.
+
+    A directory that belongs to no node does not count: while a node is renamed, its files move after its name.
+    """
+    async with host.occupy(vmid, "it may belong to another node") as activity:
+        guest, instance = await tree.find_guest(host.cluster, vmid), host.running(vmid)
+        others = {node["name"] for node in (await host.cluster.nodes())["nodes"] if not node["local"]}
+        if instance is not None and guest is not None and guest.node in others:
+            await instance.kill()
+            await host.announce(activity, f"was still running on another node than {guest.node}, and was killed there")
+        elif instance is not None and guest is None and without_file:
+            await instance.quit()
+            await host.announce(activity, "was stopped, because its file was removed")

@@ -1,0 +1,280 @@
+"""Copies a guest's local disks to another node, which can then take the guest if this one dies.
+
+The first copy mirrors the whole disks while the guest runs. Every copy then takes the changed blocks of all disks at
+one moment, into local temporary images, and sends those. So the guest never waits for the network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+
+from clusterd.cli.output import format_size
+from clusterd.client import Conflict, Failed, LimitExceeded, NotFound
+from clusterd.config import datacenter
+from guests.cluster import tree
+from guests.cluster.tree import Change
+from guests.config import jobs
+from guests.config.machine import parse_machine
+from guests.config.options import read_route
+from guests.config.storage import Volume
+from guests.qemu.command_line import block_node
+from guests.qemu.instance import Instance
+from guests.qemu.places import read_record, sync_path, write_record
+from guests.qemu.volumes import Image, create_image, open_image
+from guests.service import changed_blocks, channels
+from guests.service.activity import Activity, Caller, Rank
+from guests.service.copies import Copy
+from guests.service.departure import open_disks, read_local_disks
+from guests.service.disk_transfer import TEMPORARY, Sender, export_disks, read_sizes
+from guests.service.host import Host
+from guests.service.offer import Offer
+from guests.service.power import Answer
+
+_SPARE = 64 << 20  # bytes that must stay free beside the temporary images
+
+
+async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: str | None) -> Answer:
+    """Copy a guest's local disks now, and from then on by a schedule. schedule: None to keep the job's."""
+    async with host.occupy(vmid, f"its disks are being copied to {node}", caller, peer=node) as activity:
+        guest, file = await host.require_own(vmid), await tree.read_file(host.cluster, jobs.PATH)
+        known = [job.schedule for job in jobs.read_jobs(file.text) if (job.vmid, job.target) == (vmid, node)]
+        schedule = schedule or next(iter(known), jobs.DEFAULT_SCHEDULE)
+        if (every := jobs.interval_of(schedule)) is None:
+            raise Conflict(f"the schedule {schedule[:40]!r} is not supported", "add --every, such as --every 15m")
+        size = await copy_disks(host, activity, node)
+        while True:
+            file, change = await tree.read_file(host.cluster, jobs.PATH), Change()
+            change.write(jobs.PATH, file, jobs.set_job(file.text, vmid, guest.node, node, schedule))
+            with suppress(Conflict):
+                await change.commit(host.cluster)
+                break
+        if known != [schedule]:
+            await host.announce(activity, f"is copied to {node} from now on, with the schedule {schedule}")
+        return {"node": node, "every_s": every, "bytes": size}
+
+
+async def copy_disks(host: Host, activity: Activity, node: str) -> int:
+    """Update the copy on another node. Return the bytes that were copied. Raises ClientError and OSError."""
+    vmid, cluster = activity.vmid, host.cluster
+    guest, me, target = (
+        await host.require_own(vmid),
+        await tree.require_node(cluster),
+        await tree.require_node(cluster, node),
+    )
+    machine, local = await read_local_disks(host, guest, await host.read_storages())
+    if target["local"]:
+        raise Conflict(f"guest {vmid} is on {node} itself", "choose another node")
+    if not local:
+        raise Conflict(f"guest {vmid} has no local disks", "other nodes can use its shared storage")
+    route = read_route((await tree.read_file(cluster, datacenter.PATH)).text, "replication")
+    address = await channels.own_address(host, me, route.network)
+    async with open_disks(host, machine, local) as instance:
+        is_stopped = instance is not host.running(vmid)
+        if instance.process.is_paused():
+            raise Conflict(f"guest {vmid} is paused")
+        if is_stopped:
+            await _track_unchanged(host, instance, vmid, local, target["id"])
+        offer = Offer(guest, route, address, await read_sizes(instance, local), os.urandom(channels.KEY_BYTES))
+        changes = await changed_blocks.read_changes(instance, local, target["id"])
+        known = {generation: sum(counts.values()) for generation, counts in changes.items()}
+        async with host.exchange.call(target, "receive-copy", offer=asdict(offer), generations=known) as call:
+            sender = Sender(instance, activity, call, address, route.limit)
+            try:
+                generation, size = await _send(host, sender, offer, local, target["id"])
+            finally:
+                await sender.close()
+        await changed_blocks.stop_tracking(instance, target["id"], keep=generation)
+    if is_stopped:
+        await asyncio.to_thread(_record_unchanged, host, vmid, local, target["id"], generation)
+    host.set_trouble(vmid, f"copy to {node}", None)
+    return size
+
+
+async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Volume], node: int) -> tuple[str, int]:
+    """Send what the target lacks. Return the new generation and the bytes."""
+    instance, activity = sender.instance, sender.activity
+    ready = await activity.wait_for(sender.target, "ready")
+    base, size = ready["generation"], 0
+    await changed_blocks.stop_tracking(instance, node, keep=base)
+    await channels.install_key(instance, offer.key, "client")
+    await sender.attach(local, ready["address"], ready["disks"])
+    if not base:
+        await changed_blocks.start_tracking(instance, local, node, base := changed_blocks.new_generation())
+        size = await sender.mirror({key: key for key in local})
+        await sender.finish_mirrors()
+        await activity.step(f"copied all of {', '.join(local)}: {format_size(size)}, encrypted")
+    changes = (await changed_blocks.read_changes(instance, local, node))[base]
+    for key, volume in local.items():
+        await _add_delta(
+            instance, key, host.volumes.scratch(volume, "changes"), offer.sizes[key], sum(changes.values())
+        )
+    generation, taken = changed_blocks.new_generation(), time.monotonic()
+    actions = await changed_blocks.plan_tracking(instance, local, node, generation)
+    for key in local:
+        job = {"job-id": key, "device": key, "target": _delta(key), "auto-dismiss": False}
+        source = {"sync": "bitmap", "bitmap": changed_blocks.bitmap_name(node, base), "bitmap-mode": "never"}
+        actions.append({"type": "blockdev-backup", "data": {**job, **source}})
+    await instance.execute("transaction", {"actions": actions})
+    await sender.wait_for_jobs("concluded")
+    changed = await sender.mirror({key: _delta(key) for key in local}, "top")
+    await sender.finish_mirrors()
+    await sender.target.send("complete", generation=generation, age=time.monotonic() - taken)
+    await activity.wait_for(sender.target, "done")
+    if changed or not size:
+        await activity.step(f"copied the changed blocks: {format_size(changed)}, encrypted")
+    return generation, size + changed
+
+
+async def _add_delta(instance: Instance, key: str, path: Path, size: int, needed: int) -> None:
+    """Give QEMU a temporary image without a name. A full disk below it would fail the guest's own writes."""
+
+    def create() -> Image:
+        _require_room(path, needed)
+        path.unlink(missing_ok=True)
+        create_image(path, "qcow2", size)
+        try:
+            return open_image(path, "qcow2", direct=False)
+        finally:
+            path.unlink()
+
+    image = await asyncio.to_thread(create)
+    fdset: dict[str, int] = {}
+    try:
+        for descriptor in image.descriptors:
+            added = await instance.execute("add-fd", {**fdset, "opaque": TEMPORARY}, descriptor=descriptor)
+            fdset = {"fdset-id": added["fdset-id"]}
+    finally:
+        image.close()
+    empty = {"driver": "null-co", "size": size, "read-zeroes": True}  # so that a mirror copies only the changed blocks
+    await instance.execute("blockdev-add", {**block_node(_delta(key), image, fdset["fdset-id"]), "backing": empty})
+
+
+def _require_room(path: Path, needed: int) -> None:
+    """Raise LimitExceeded unless a file has room for these changed bytes, and for those that are still to come."""
+    if shutil.disk_usage(path.parent).free < 2 * needed + _SPARE:
+        raise LimitExceeded(f"{path.parent} has no room for {format_size(needed)} of changed blocks")
+
+
+def _delta(key: str) -> str:
+    return f"{TEMPORARY}delta-{key}"
+
+
+def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
+    """Return what shows that another program has changed a raw image. Block devices have nothing of the kind."""
+    files = {str(one): host.volumes.path(one).stat() for one in local.values() if one.name.endswith(".raw")}
+    return {name: [stat.st_ino, stat.st_mtime_ns] for name, stat in files.items()}
+
+
+def _record_unchanged(host: Host, vmid: int, local: Mapping[str, Volume], node: int, generation: str) -> None:
+    """Record that a stopped guest's disks equal a copy. Its next start removes the record."""
+    path = host.places.record(vmid, "unchanged")
+    write_record(path, {**(read_record(path) or {}), str(node): [generation, _stamps(host, local)]})
+
+
+async def _track_unchanged(host: Host, instance: Instance, vmid: int, local: Mapping[str, Volume], node: int) -> None:
+    """Give raw volumes, which cannot store bitmaps, empty ones if the guest has not run since the last copy."""
+    generation, stamps = (read_record(host.places.record(vmid, "unchanged")) or {}).get(str(node), ("", {}))
+    if generation and stamps == await asyncio.to_thread(_stamps, host, local):
+        await changed_blocks.start_tracking(
+            instance, [key for key in local if local[key].format == "raw"], node, generation
+        )
+
+
+async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: dict[str, int]) -> Answer:
+    """Receive a copy of another node's guest.
+
+    generations: those since which the source knows the changes, each with the changed bytes.
+    """
+    assert caller.call is not None
+    guest, copies = offer.guest, host.copies
+    async with host.occupy(
+        guest.vmid, f"its disks are being copied from {guest.node}", caller, Rank.BACKGROUND
+    ) as activity:
+        await _require_owner(host, offer)
+        storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
+        local = storages.local_volumes(machine.disks)
+        if local.keys() != offer.sizes.keys():
+            raise Conflict("storage.cfg has changed meanwhile", "run the command again")
+        address = await channels.own_address(host, await tree.require_node(host.cluster), offer.route.network)
+        sizes = {str(volume): offer.sizes[key] for key, volume in local.items()}
+        await asyncio.to_thread(copies.discard_new, guest.vmid, local.values(), storages)
+        old = copies.get(guest.vmid)
+        base = old.generation if old and old.generation in generations and old.sizes == sizes else ""
+        if base and not all(
+            [await asyncio.to_thread(host.volumes.exists, one.variant("copy")) for one in local.values()]
+        ):
+            base = ""
+        for volume in local.values() if base else ():
+            await asyncio.to_thread(_require_room, host.volumes.scratch(volume, "delta"), generations[base])
+        try:
+            images = {
+                key: partial(_create_target, host, volume, offer.sizes[key], base) for key, volume in local.items()
+            }
+            generation, taken = await _receive(host, activity, offer, images, {"address": address, "generation": base})
+            await _require_owner(host, offer)
+            for volume in local.values() if base else ():
+                await asyncio.to_thread(sync_path, host.volumes.scratch(volume, "delta"))
+            copy = Copy(generation, taken, machine.smbios.get("uuid", ""), sizes, "merge" if base else "replace")
+            await asyncio.to_thread(copies.install, guest.vmid, copy, storages)
+        finally:
+            await asyncio.to_thread(copies.discard_new, guest.vmid, local.values(), storages)
+    return {}
+
+
+def _create_target(host: Host, volume: Volume, size: int, base: str) -> Image:
+    """Create the volume for a whole disk, or the image for the changes since `base`."""
+    if not base:
+        host.volumes.create(volume.variant("new"), size)
+        return host.volumes.open(volume.variant("new"), direct=False)
+    create_image(host.volumes.scratch(volume, "delta"), "qcow2", size)
+    return open_image(host.volumes.scratch(volume, "delta"), "qcow2", direct=False)
+
+
+async def _receive(
+    host: Host, activity: Activity, offer: Offer, images: Mapping[str, Callable[[], Image]], ready: dict[str, str]
+) -> tuple[str, int]:
+    """Export the images until the source has written them. Return the new generation and its Unix time."""
+    source = activity.caller.call
+    assert source is not None
+    instance = await host.launcher.launch_disks(activity.vmid, images)
+    try:
+        await channels.install_key(instance, offer.key, "server")
+        await source.send("ready", disks=await export_disks(instance, images, ready["address"]), **ready)
+        complete = await activity.wait_for(source, "complete")
+        return str(complete["generation"]), int(time.time() - complete["age"])
+    finally:
+        await instance.quit()
+
+
+async def _require_owner(host: Host, offer: Offer) -> None:
+    """Raise Conflict unless the source owns the guest. A former owner must not overwrite the copy."""
+    if (await tree.require_guest(host.cluster, offer.guest.vmid)).node != offer.guest.node:
+        raise Conflict(f"guest {offer.guest.vmid} no longer belongs to {offer.guest.node}")
+
+
+async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answer:
+    """Stop tracking a running guest's changes for a node, and abort a copy that is in progress."""
+    async with host.occupy(vmid, "its replication is being removed", caller):
+        host.set_trouble(vmid, f"copy to {node}", None)
+        if (instance := host.running(vmid)) is not None:
+            with suppress(NotFound):
+                await changed_blocks.stop_tracking(instance, (await tree.require_node(host.cluster, node))["id"])
+    return {}
+
+
+async def remove_copy(host: Host, caller: Caller, vmid: int) -> Answer:
+    """Remove this node's copy of a guest's disks."""
+    async with host.occupy(vmid, "its copy is being removed", caller):
+        if host.places.record(vmid, "arrival").exists():
+            raise Failed(f"guest {vmid} is being taken over with this copy")
+        had_copy = host.copies.get(vmid) is not None
+        await asyncio.to_thread(host.copies.remove, vmid, await host.read_storages())
+    return {"changed": had_copy}

@@ -1,0 +1,348 @@
+"""Compares this node's QEMUs with the tree whenever either changes, and starts what is due.
+
+It never waits for an operation: each one runs in a task of its own, and checks its conditions again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
+from guests.cluster import reports, tree
+from guests.cluster.majority import configured_votes, has_majority
+from guests.cluster.overview import find_other_manager, read_reports
+from guests.cluster.reports import Report, Trouble
+from guests.config import jobs
+from guests.config.jobs import Job
+from guests.config.protection import FOLDER, Protection
+from guests.fencing.guard import boot_time
+from guests.fencing.timing import MARGIN
+from guests.service import arrival, boot_list, console, recovery, takeover
+from guests.service.activity import Aborted, Rank
+from guests.service.guarding import start_guard
+from guests.service.host import Host, as_client_error
+from guests.service.power import start_guest
+from guests.service.replication import copy_disks
+from guests.service.usage import Usage
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Status
+
+WITHOUT_FILE = 30.0
+"""Seconds for which a guest may run without a file. Editors remove a file for a moment."""
+TURN = 5.0
+"""Seconds that each node gets to restart a guest, before the next one tries too."""
+MAX_RESTARTS, RESTART_WINDOW = 3, 600.0
+"""A protected guest is started at most this often in so many seconds, unless a user starts it."""
+_RETRY = 10.0  # seconds after a failure
+_SETTLE = 0.05  # seconds between two rounds
+_LATE = 3.0  # seconds after which a verdict is so old that others may have been lost
+_UNSETTLED = ("prelaunch", "inmigrate", "finish-migrate", "postmigrate")  # run states that need an operation
+_MAX_COPIES = 2  # scheduled copies at the same time
+
+
+@dataclass(frozen=True, slots=True)
+class _View:
+    """The cluster as this node sees it now. It may be out of date."""
+
+    status: Status
+    owners: dict[int, str]
+    protections: dict[int, Protection]
+    jobs: list[Job]
+    reports: dict[str, Report]
+
+    @property
+    def me(self) -> str:
+        return self.status["node"]["name"]
+
+
+class Supervisor:
+    """Keeps this node's guests in line with the tree."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._usage = Usage(host)
+        self._next_round = 0.0
+        self._standing_back = ""
+        self._is_prepared = False
+        self._busy: set[tuple[int, str]] = set()
+        self._not_before: dict[tuple[int, str], float] = {}
+        self._missing_since: dict[int, float] = {}
+        self._restarts: dict[int, list[float]] = {}
+
+    async def run(self) -> None:
+        """Supervise until cancelled."""
+        host = self._host
+        async with asyncio.TaskGroup() as group:
+            group.create_task(_forever(self._follow_verdicts))
+            for path in ("nodes", FOLDER, jobs.PATH):
+                group.create_task(_forever(partial(self._follow_files, path)))
+            while True:
+                host.changed.clear()
+                self._next_round = time.monotonic() + reports.INTERVAL
+                with suppress(ClientError):
+                    await self._round()
+                await asyncio.sleep(_SETTLE)
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(host.changed.wait(), self._next_round - time.monotonic())
+
+    async def _follow_files(self, path: str) -> None:
+        async for _ in self._host.cluster.watch(path, reconnect=False):
+            self._host.changed.set()
+
+    async def _follow_verdicts(self) -> None:
+        host = self._host
+        try:
+            async for verdict in host.cluster.watch_quorum():
+                votes = configured_votes(await host.cluster.status())
+                if abs(time.time() - verdict["time"]) > _LATE:
+                    host.absences.reset()
+                host.absences.on_verdict(
+                    boot_time(), verdict["ring_id"], verdict["members"], has_majority(verdict, votes)
+                )
+                host.changed.set()
+                asyncio.get_running_loop().call_later(0.5, host.changed.set)  # by then, the guard has acted
+        finally:
+            host.absences.reset()
+
+    async def _round(self) -> None:
+        host, cluster = self._host, self._host.cluster
+        self._collect_ended()
+        for vmid in host.instances:
+            console.trim(host.places.console(vmid))
+            console.trim(host.places.log(vmid))
+        if await self._stands_back():
+            return
+        await host.publish()
+        listed = jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text)
+        owners, protections = await tree.read_owners(cluster), await tree.read_protections(cluster)
+        view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster))
+        self._forget_troubles(view)
+        for vmid, instance in host.instances.items():
+            if instance.status in _UNSETTLED:
+                self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid), pause=1.0)
+            elif instance.status != "running" and not instance.process.is_paused():
+                self._begin(vmid, "status", instance.read_status, pause=1.0)
+        if view.status["quorum"]["quorate"]:
+            self._prepare_store(view)
+            for vmid in host.places.recorded(arrival.KIND):
+                self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid))
+            self._check_owners(view)
+            self._keep_running(view)
+            self._restart_orphans(view)
+            self._copy_disks(view)
+        await self._usage.publish({vmid: node for vmid, node in owners.items() if node == view.me})
+
+    async def _stands_back(self) -> bool:
+        """Return True while Proxmox VE manages the guests."""
+        reason = await find_other_manager(self._host.cluster)
+        if reason and reason != self._standing_back:
+            self._host.log.warning(f"standing back: {reason}")
+        self._standing_back = reason
+        return bool(reason)
+
+    def _begin(
+        self, vmid: int, subject: str, work: Callable[[], Coroutine[Any, Any, object]], pause: float = 0.2
+    ) -> None:
+        """Start some work, unless the guest is busy or the work was done a moment ago. Report a failure.
+
+        pause: seconds before it can be repeated after a success.
+        """
+        key, wait = (vmid, subject), self._not_before.get((vmid, subject), 0.0) - time.monotonic()
+        if wait > 0:
+            self._wake_in(wait)
+        elif vmid not in self._host.activities and key not in self._busy:
+            self._busy.add(key)
+            self._host.spawn(self._attempt(vmid, subject, work, pause))
+
+    async def _attempt(
+        self, vmid: int, subject: str, work: Callable[[], Coroutine[Any, Any, object]], pause: float
+    ) -> None:
+        try:
+            await work()
+            self._host.set_trouble(vmid, subject, None)
+        except (ClientError, OSError) as cause:
+            error, pause = as_client_error(cause), 1.0
+            if not (subject == "status" or isinstance(error, Aborted | NoQuorum | NoDaemon) or "busy" in error.details):
+                text = f"guest {vmid}: {'start' if subject == 'run' else subject} failed: {error.message}"
+                self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint))
+                pause = _RETRY
+        finally:
+            self._busy.discard((vmid, subject))
+            self._not_before[vmid, subject] = time.monotonic() + pause
+            self._host.changed.set()
+
+    def _prepare_store(self, view: _View) -> None:
+        async def prepare() -> None:
+            with suppress(ClientError):
+                await tree.prepare_store(self._host.cluster, view.me)
+                self._is_prepared = True
+
+        if not self._is_prepared and all(node["online"] for node in view.status["nodes"]):
+            self._begin(0, "store", prepare, pause=1.0)
+
+    def _wake_in(self, seconds: float) -> None:
+        self._next_round = min(self._next_round, time.monotonic() + seconds)
+
+    def _collect_ended(self) -> None:
+        host = self._host
+        for vmid, instance in list(host.instances.items()):
+            if instance.ended.is_set():
+                del host.instances[vmid]
+                if not instance.powered_off:
+                    text = f"guest {vmid} is down: its QEMU has crashed or was killed"
+                    host.set_trouble(vmid, "run", Trouble("error", text, f"clusterctl guest log {vmid}"))
+                elif instance.status == "running" and vmid not in host.activities:
+                    host.note(vmid, "has switched itself off")
+
+    def _forget_troubles(self, view: _View) -> None:
+        """Withdraw the problems of guests and jobs that no longer concern this node."""
+        own = {vmid for vmid, node in view.owners.items() if node == view.me}
+        offline = {node["name"] for node in view.status["nodes"] if not node["online"]}
+        own_jobs = [job for job in view.jobs if job.vmid in own and not job.disabled]
+        wanted = {(job.vmid, f"{subject} {job.target}") for job in own_jobs for subject in ("copy to", "job for")}
+        wanted |= {(vmid, "run") for vmid in own} | {
+            (vmid, "cleanup") for vmid in self._host.places.recorded(arrival.KIND)
+        }
+        wanted |= {(vmid, "restart") for vmid in view.protections if view.owners.get(vmid) in offline}
+        wanted |= {
+            (vmid, subject) for vmid in self._host.instances for subject in ("owner", "guard", "file", "cleanup")
+        }
+        kept = {job.vmid for job in view.jobs if job.target == view.me} | self._host.activities.keys()
+        for vmid in self._host.copies.times().keys() - kept:
+            wanted.add((vmid, "stray copy"))
+            if time.time() - self._host.copies.times().get(vmid, 0) > 60:  # a new job follows its first copy
+                text = f"{view.me} has a copy of guest {vmid} that no job updates"
+                fix = f"clusterctl guest replicate {vmid} {view.me} --remove"
+                self._host.set_trouble(vmid, "stray copy", Trouble("warning", text, fix))
+        for vmid, subject in self._host.troubles.keys() - wanted:
+            self._host.set_trouble(vmid, subject, None)
+
+    def _check_owners(self, view: _View) -> None:
+        host, now = self._host, time.monotonic()
+        others = {node["name"] for node in view.status["nodes"] if not node["local"]}
+        missing = host.instances.keys() - view.owners.keys()
+        self._missing_since = {vmid: self._missing_since.get(vmid, now) for vmid in missing}
+        for vmid in host.instances:
+            left = self._missing_since.get(vmid, math.inf) + WITHOUT_FILE - now
+            text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {WITHOUT_FILE:g} s"
+            host.set_trouble(vmid, "file", Trouble("warning", text, "Restore its file") if vmid in missing else None)
+            if left <= 0 or view.owners.get(vmid) in others:
+                self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=left <= 0))
+            else:
+                self._wake_in(left)
+
+    def _keep_running(self, view: _View) -> None:
+        """Start this node's protected guests that should be running, and guard those that are."""
+        host, booting = self._host, boot_list.read_boot_list(self._host.places)
+        for vmid, protection in view.protections.items():
+            if view.owners.get(vmid) != view.me or not protection.node or booting is None or vmid in booting:
+                continue
+            if (instance := host.running(vmid)) is None:
+                self._begin(vmid, "run", partial(self._start_again, vmid), pause=1.0)
+            elif not 0 < instance.patience <= protection.patience:  # the mark was written by hand
+                self._begin(vmid, "guard", partial(self._guard, vmid))
+
+    async def _start_again(self, vmid: int) -> None:
+        host, now = self._host, time.monotonic()
+        async with host.occupy(vmid, "it is starting") as activity:
+            await tree.catch_up(host.cluster)
+            guest, protection = await tree.find_guest(host.cluster, vmid), await self._read_protection(vmid)
+            if not (guest and protection and protection.node == (await tree.require_node(host.cluster))["id"]):
+                return
+            starts = self._restarts[vmid] = [
+                then for then in self._restarts.get(vmid, []) if now - then < RESTART_WINDOW
+            ]
+            if len(starts) >= MAX_RESTARTS:
+                text = f"it has ended {MAX_RESTARTS} times within {RESTART_WINDOW / 60:g} minutes"
+                raise Conflict(text, f"clusterctl guest log {vmid}")
+            await start_guest(host, activity, "is protected and was started again")
+            starts.append(now)
+
+    async def _guard(self, vmid: int) -> None:
+        async with self._host.occupy(vmid, "it is being protected"):
+            instance, protection = self._host.running(vmid), await self._read_protection(vmid)
+            if instance is not None and protection is not None:
+                await start_guard(self._host)
+                instance.set_patience(protection.patience)
+
+    async def _read_protection(self, vmid: int) -> Protection | None:
+        return (await tree.read_protections(self._host.cluster)).get(vmid)
+
+    def _restart_orphans(self, view: _View) -> None:
+        """Restart the protected guests of absent nodes. The nodes take turns, in an order that depends on the guest."""
+        host, names = self._host, sorted(view.reports.keys() | {view.me})
+        ids = {node["name"]: node["id"] for node in view.status["nodes"]}
+        for vmid, protection in view.protections.items():
+            owner = view.owners.get(vmid, "")
+            if not protection.node or ids.get(owner) != protection.node:
+                continue
+            is_copied = any(job.vmid == vmid for job in view.jobs)
+            patience = protection.patience + (0 if is_copied else (names.index(view.me) - vmid) % len(names) * TURN)
+            wait = host.absences.remaining(protection.node, patience, boot_time(), view.status["quorum"]["ring_id"])
+            if wait:
+                self._wake_in(min(wait, MARGIN))
+            elif not is_copied:
+                self._begin(vmid, "restart", partial(takeover.restart_here, host, vmid), pause=1.0)
+            elif (copy := host.copies.get(vmid)) is not None:
+                made = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.time))
+                age = f"{max(0, time.time() - copy.time) / 60:.0f} min old"
+                text = f"guest {vmid} is down with {owner}; {view.me} has a copy of its disks from {made}, {age}"
+                fix = (
+                    f"To use it and lose all later changes: clusterctl guest take {vmid} --from {owner} --to {view.me}"
+                )
+                host.set_trouble(vmid, "restart", Trouble("error", text, fix))
+
+    def _copy_disks(self, view: _View) -> None:
+        """Start the copies that are due, the most overdue first."""
+        due, online = [], {node["name"] for node in view.status["nodes"] if node["online"]}
+        for job in (job for job in view.jobs if view.owners.get(job.vmid) == view.me and not job.disabled):
+            report = view.reports.get(job.target)
+            self._host.set_trouble(job.vmid, f"job for {job.target}", _find_job_trouble(job, report))
+            if job.every is not None and report is not None:
+                wait = report.copies.get(job.vmid, 0) + job.every - time.time()
+                due.append((wait, job.every, f"copy to {job.target}", job))
+            elif report is None and job.target in online:
+                self._wake_in(1.0)  # nothing announces its report
+        for wait, every, subject, job in sorted(due):
+            if wait > 0:
+                self._wake_in(wait)
+            elif sum(name.startswith("copy to") for _, name in self._busy) < _MAX_COPIES:
+                self._begin(job.vmid, subject, partial(self._copy, job), pause=min(every / 2, 2.0))
+
+    async def _copy(self, job: Job) -> None:
+        what = f"its disks are being copied to {job.target}"
+        async with self._host.occupy(job.vmid, what, rank=Rank.BACKGROUND, peer=job.target) as activity:
+            await copy_disks(self._host, activity, job.target)
+
+
+def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
+    """Return why a job does not keep its copy up to date. report: that of its target."""
+    text, command = (
+        f"guest {job.vmid} is not copied to {job.target}",
+        f"clusterctl guest replicate {job.vmid} {job.target}",
+    )
+    if report is None:
+        return Trouble("warning", f"{text}: that node does not report", f"If it is gone: {command} --remove")
+    if job.every is None:
+        return Trouble(
+            "warning", f"{text}: the schedule {job.schedule[:40]} is not supported", f"{command} --every 15m"
+        )
+    if time.time() > report.copies.get(job.vmid, math.inf) + 3 * job.every + 60:
+        return Trouble("warning", f"{text} in time: its copy is older than three intervals", command)
+    return None
+
+
+async def _forever(follow: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Follow a stream of the daemon, again and again."""
+    while True:
+        with suppress(ClientError):
+            await follow()
+        await asyncio.sleep(0.2)

@@ -1,0 +1,128 @@
+"""Takes a guest from a node that is offline: by hand, or automatically if the guest is protected."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import NamedTuple
+
+from clusterd.client import Conflict, Failed
+from guests.cluster import tree
+from guests.cluster.majority import configured_votes, has_majority
+from guests.cluster.tree import Guest
+from guests.config import jobs
+from guests.config.machine import Machine, parse_machine
+from guests.config.protection import Protection, parse_protection, protection_path
+from guests.config.storage import Storages, Volume
+from guests.fencing.guard import boot_time
+from guests.service.activity import Activity, Caller
+from guests.service.arrival import Arrival, check_machine, finish_arrival, require_no_trace
+from guests.service.copies import Copy
+from guests.service.guarding import start_guard
+from guests.service.host import Host, available_memory
+from guests.service.power import Answer, start_guest
+
+
+class _Orphan(NamedTuple):
+    """A guest of an offline node that this node could run.
+
+    copy: this node's copy of the local disks; None if it has none.
+    wait: seconds until the guest has certainly been killed; infinity if no such time is known.
+    """
+
+    guest: Guest
+    machine: Machine
+    storages: Storages
+    local: dict[str, Volume]
+    copy: Copy | None
+    protection: Protection | None
+    wait: float
+
+
+async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tuple[int, str] | None) -> Answer:
+    """Check a takeover, and make it if the user has confirmed the result of an earlier check.
+
+    confirmed: the `confirm` of that check's answer.
+    """
+    async with host.occupy(vmid, f"it is being taken from {node}", caller) as activity:
+        orphan = await _examine(host, vmid)
+        guest, copy = orphan.guest, orphan.copy
+        if guest.node != node:
+            raise Conflict(f"guest {vmid} belongs to {guest.node}, not to {node}")
+        if 0 < orphan.wait < math.inf:
+            text = f"guest {vmid} is protected, and {node} may still run it for {math.ceil(orphan.wait)} s"
+            raise Conflict(text, "wait until then")
+        confirm = guest.revision, copy.generation if copy else ""
+        if confirmed is not None:
+            if confirmed != confirm:
+                raise Conflict(f"guest {vmid} or its copy has changed meanwhile", "run the command again")
+            await _move_here(host, activity, orphan)
+            await host.announce(activity, f"was taken from {node}{', with a copy of its disks' if copy else ''}")
+        shared = [one for one in orphan.storages.volumes(orphan.machine.disks).values() if one.storage.shared]
+        return {
+            "confirm": confirm,
+            "fenced": orphan.wait == 0,
+            "copy_time": copy.time if copy else None,
+            "locked": [str(one) for one in shared if one.owner and one.storage.kind == "dir"],
+            "unlocked": [str(one) for one in shared if one.storage.kind != "dir"],
+            "protected": bool(orphan.protection and orphan.protection.node),
+        }
+
+
+async def restart_here(host: Host, vmid: int) -> None:
+    """Take and start a protected guest whose node has certainly killed it. Raises ClientError if this node cannot."""
+    async with host.occupy(vmid, "it is being restarted after the loss of its node") as activity:
+        orphan = await _examine(host, vmid)
+        if orphan.wait or orphan.local:
+            return
+        if orphan.machine.memory > available_memory():
+            raise Failed(f"it needs {orphan.machine.memory} MiB of memory, and {available_memory()} MiB are available")
+        await start_guard(host)
+        await _move_here(host, activity, orphan)
+        await start_guest(host, activity, f"lost its node {orphan.guest.node} and was restarted")
+
+
+async def _examine(host: Host, vmid: int) -> _Orphan:
+    """Check that a guest's node is offline, and that this node can run the guest. Raises ClientError."""
+    cluster = host.cluster
+    guest = await tree.require_guest(cluster, vmid)
+    protection = parse_protection((await tree.read_file(cluster, protection_path(vmid))).text)
+    status = await cluster.status()  # after the files: a node that has returned since then changes their revisions
+    me, owner = status["node"]["name"], next((one for one in status["nodes"] if one["name"] == guest.node), None)
+    if owner is not None and owner["online"]:
+        raise Conflict(f"{guest.node} is online", f"run `clusterctl guest migrate {vmid} NODE`")
+    wait = math.inf
+    if (
+        owner
+        and protection
+        and protection.node == owner["id"]
+        and has_majority(status["quorum"], configured_votes(status))
+    ):
+        wait = host.absences.remaining(owner["id"], protection.patience, boot_time(), status["quorum"]["ring_id"])
+    await require_no_trace(host, vmid)
+    storages, machine = await host.read_storages(), parse_machine(vmid, guest.text)
+    await asyncio.to_thread(check_machine, host, machine, storages)
+    local, copy = storages.local_volumes(machine.disks), host.copies.get(vmid)
+    listed = jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text)
+    if not any((job.vmid, job.target) == (vmid, me) for job in listed) or not local:
+        copy = None
+    for key, volume in local.items():
+        if copy is None or str(volume) not in copy.sizes or copy.identity != machine.smbios.get("uuid", ""):
+            raise Failed(f"{key}: the volume {volume} is only on {guest.node}, and {me} has no copy of it")
+    return _Orphan(guest, machine, storages, local, copy, protection, wait)
+
+
+async def _move_here(host: Host, activity: Activity, orphan: _Orphan) -> None:
+    """Move the file with a single attempt: the owner may return, and the checks must then be repeated."""
+    guest = orphan.guest
+    if orphan.copy is not None:
+        await asyncio.to_thread(host.copies.finish, guest.vmid, orphan.storages)
+        for volume in map(orphan.storages.volume, orphan.copy.sizes):
+            await asyncio.to_thread(host.volumes.activate, volume.variant("copy"))
+            if warning := await asyncio.to_thread(host.copies.make_room, volume):
+                await activity.warn(warning)
+    change = await tree.plan_move(host.cluster, guest, await tree.require_node(host.cluster))
+    record = Arrival(guest.node, guest.revision, [], is_takeover=True, uses_copy=orphan.copy is not None)
+    await asyncio.to_thread(record.save, host, guest.vmid)
+    await change.commit(host.cluster)  # after an error, the supervisor decides the attempt
+    await finish_arrival(host, activity)

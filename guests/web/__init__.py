@@ -1,0 +1,1 @@
+"""Adds pages, dialogs, problems and metrics for guests to the web interface."""

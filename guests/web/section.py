@@ -1,0 +1,53 @@
+"""The pages about guests: a list, and one page for each."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from starlette.requests import Request
+
+from clusterd.client import AsyncClient, NotFound
+from clusterd.control.responses.status import Status
+from clusterd.web.sections import Section
+from guests.cluster import tree
+from guests.cluster.overview import describe_hardware, describe_state, find_other_manager, read_overview
+from guests.web.dialogs import DIALOGS
+
+
+async def load_list(_: Request, cluster: AsyncClient, __: Status) -> Mapping[str, Any]:
+    overview = await read_overview(cluster)
+    return {
+        "guests": [{**row, "words": describe_state(row)} for row in overview.guests],
+        "idle_nodes": [
+            node["name"] for node in overview.nodes if node["online"] and node["name"] not in overview.reports
+        ],
+        "has_service": bool(overview.reports),
+        "managed_elsewhere": await find_other_manager(cluster),
+    }
+
+
+async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any]:
+    vmid, overview = request.path_params["vmid"], await read_overview(cluster)
+    row = next((row for row in overview.guests if row["id"] == vmid), None)
+    if row is None:
+        raise NotFound(f"there is no guest {vmid}", "it may have been destroyed")
+    guest = await tree.require_guest(cluster, vmid, linearizable=False)
+    about = f"guest {vmid} ", f"guest {vmid}:"
+    return {
+        "guest": {**row, "words": describe_state(row)},
+        "hardware": describe_hardware(guest.keys),
+        "file": guest.path,
+        "is_orphan": not any(node["online"] and node["name"] == row["node"] for node in overview.nodes),
+        "problems": [one for one in status.get("problems", ()) if one["text"].startswith(about)],
+        "managed_elsewhere": await find_other_manager(cluster),
+    }
+
+
+SECTION = Section(
+    "Guests",
+    Path(__file__).with_name("templates"),
+    {"/guests": ("guests.html", load_list), "/guests/{vmid:int}": ("guest.html", load_one)},
+    DIALOGS,
+)

@@ -1,0 +1,78 @@
+"""Runs clusterd-guests for a test, with shorter waits and with points at which a test can hold a migration.
+
+While the file `hold-POINT` exists in the node's directory, the service waits at that point, and creates `at-POINT`.
+Each console file is also linked into the directory `consoles` of the lab, named by its guest and the time of its start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+from guests.__main__ import main
+from guests.fencing import timing
+from guests.qemu.launcher import Launcher
+from guests.service import arrival, cold_start, departure, memory_transfer, supervisor
+from guests.service.copies import Copies
+from guests.service.disk_transfer import Sender
+
+NODE = Path(sys.argv[-1])
+
+
+async def wait_at(point: str) -> None:
+    while (NODE / f"hold-{point}").exists():
+        (NODE / f"at-{point}").touch()
+        await asyncio.sleep(0.01)
+
+
+def hold(owner: Any, name: str, before: str = "", after: str = "") -> None:
+    original = getattr(owner, name)
+
+    @wraps(original)
+    async def held(*arguments: Any, **named: Any) -> Any:
+        await wait_at(before)
+        result = await original(*arguments, **named)
+        await wait_at(after)
+        return result
+
+    setattr(owner, name, held)
+
+
+def keep_consoles() -> None:
+    launch = Launcher.launch_guest
+
+    async def launch_and_link(self: Launcher, machine: Any, *arguments: Any, **named: Any) -> Any:
+        instance = await launch(self, machine, *arguments, **named)
+        if machine.serials:
+            kept = NODE.parent / "consoles" / f"{machine.vmid}.{time.time_ns()}"
+            kept.hardlink_to(NODE / f"guests/run/{machine.vmid}.console")
+        return instance
+
+    Launcher.launch_guest = launch_and_link
+
+
+def hold_finish() -> None:
+    finish = Copies.finish
+
+    def held(self: Copies, vmid: int, storages: Any) -> None:
+        if (copy := self.get(vmid)) and copy.step:
+            asyncio.run(wait_at("merge"))
+        finish(self, vmid, storages)
+
+    Copies.finish = held
+
+
+if __name__ == "__main__":
+    hold(Sender, "attach", before="attach")
+    hold(Sender, "mirror", after="mirrored")
+    hold(departure._Departure, "_release_memory", before="switch")
+    hold(arrival, "commit", before="commit", after="committed")
+    hold_finish()
+    keep_consoles()
+    timing.MARGIN, supervisor.TURN, supervisor.WITHOUT_FILE = 1.5, 1.0, 1.5
+    memory_transfer.STEP, cold_start.LATE_STORAGE = 0.3, 3.0
+    sys.exit(main())

@@ -1,0 +1,55 @@
+"""After a power failure, each node waits for quorum and then starts its guests."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.guests.site import NODES, Site, needs_qemu
+from tests.live.cluster import eventually
+
+pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(3, seconds=15)]
+
+
+def test_r240_guests_start_in_order_once_there_is_quorum(site: Site) -> None:
+    last, second = site.add_guest(onboot=1), site.add_guest(onboot=1, startup="order=2")
+    first, never = site.add_guest(onboot=1, startup="order=1,up=1"), site.add_guest()
+    for node in NODES:
+        site.kill_node(node)
+    site.boot(1)
+    assert "waiting for quorum" in (site.folder / "n1/services.log").read_text().splitlines()[-1]
+    site.boot(2)
+    site.wait_counting(last)
+    starts = {int(path.stem): int(path.suffix[1:]) / 1e9 for path in site.folder.glob("consoles/*")}
+    assert starts[first] + 1 < starts[second] < starts[last] and never not in starts
+    site.run("stop", first, node=1)
+    site.stop_service(1)
+    site.start_services(1)
+    site.run("reset", second, node=1)
+    assert site.qemus(first) == []  # a restart of the service is not a boot
+
+
+def test_a_guest_that_has_moved_meanwhile_is_not_started_twice(site: Site) -> None:
+    """The returning node still has the old file on its disk while it waits for quorum."""
+    moved, stayed = site.start_guest(shared=True, onboot=1), site.add_guest(onboot=1)
+    site.kill_node(1)
+    site.cluster.wait_ring(2, 3)
+    site.cluster.wait_writable(3)
+    site.run("take", moved, "--from", "n1", "--yes")
+    site.cluster.cut("1", "2,3")
+    site.boot(1)
+    site.cluster.heal()
+    site.wait_counting(stayed)
+    assert site.qemus(moved) == [] and len(list(site.folder.glob(f"consoles/{moved}.*"))) == 1
+
+
+def test_a_late_storage_is_waited_for_and_then_reported(site: Site) -> None:
+    late, missing, local = (site.add_guest(shared=shared, onboot=1) for shared in (True, True, False))
+    for vmid in (late, missing):
+        site.images(vmid, None).rename(site.folder / f"away-{vmid}")
+    site.kill_node(1)
+    site.boot(1)
+    eventually("two warnings", lambda: [one.severity for one in site.report(1).troubles] == ["warning"] * 2)
+    (site.folder / f"away-{late}").rename(site.images(late, None))
+    site.check_runs_only_on(local, 1)
+    site.check_runs_only_on(late, 1)
+    assert "does not exist" in site.wait_problem(f"guest {missing} did not start after the boot")["text"]

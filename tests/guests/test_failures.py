@@ -1,0 +1,249 @@
+"""Every part of a migration fails at every step (docs/guests.md, "When something fails").
+
+Afterwards at most one copy of the guest runs, on the node that has its file, and no count is missing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from clusterd.client import AsyncClient
+from guests.cluster import tree
+from guests.config.guest_file import guest_path
+from tests.guests.site import Command, Site, needs_qemu
+from tests.guests.wiretap import cut_transfers, needs_root
+from tests.live.cluster import eventually, labs
+from tests.share import share
+
+pytestmark = [pytest.mark.live, needs_qemu]
+seldom = pytest.mark.turn(6, seconds=5)
+SOURCE, TARGET = 1, 2
+HELD_ON = {"switch": SOURCE, "commit": TARGET, "committed": TARGET}
+
+
+@contextmanager
+def migrating(site: Site, vmid: int, step: str) -> Iterator[Command]:
+    """Yield a migration that has reached a step, and stays there during the block.
+
+    disks, memory: they are being copied slowly.
+    switch:        the guest is paused, and the target lacks the last part.
+    commit:        the target has everything.
+    committed:     it has also moved the file, but the guest is still paused.
+    """
+    if step in HELD_ON:
+        with site.holding(HELD_ON[step], step) as reached:
+            moving = site.begin("migrate", vmid, "n2", "--online")
+            reached()
+            yield moving
+        return
+    moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 256, "--max-pause", 0.1)
+    eventually(f"copying the {step}", lambda: site.report(SOURCE).guests[vmid].detail.startswith(step))
+    yield moving
+
+
+def start_for(site: Site, step: str) -> int:
+    if step == "memory":
+        return site.start_guest(shared=True, dirty=128)
+    return site.start_guest(more=os.urandom(4 << 20) if step == "disks" else b"")
+
+
+def check_target_is_clean(site: Site, vmid: int) -> None:
+    record = site.places(TARGET).record(vmid, "arrival")
+    eventually("no leftovers", lambda: not (site.qemu(vmid, TARGET) or site.volumes(vmid, TARGET) or record.exists()))
+
+
+FAULTS = [
+    *(("qemu", TARGET, step, SOURCE) for step in ("disks", "memory", "switch", "commit")),
+    *(("node", TARGET, step, SOURCE) for step in ("memory", "commit")),
+    *(("service", TARGET, step, SOURCE) for step in ("disks", "switch", "commit")),
+    ("service", TARGET, "committed", TARGET),
+    ("qemu", SOURCE, "commit", TARGET),
+    ("node", SOURCE, "commit", TARGET),
+    *(("service", SOURCE, step, SOURCE) for step in ("disks", "memory", "switch")),
+    ("service", SOURCE, "commit", TARGET),
+]
+"""The part that is killed, its node, the step, and the node on which the guest runs afterwards."""
+
+
+@pytest.mark.parametrize(("part", "node", "step", "winner"), share(FAULTS, 8))
+def test_a_kill_loses_no_count(site: Site, part: str, node: int, step: str, winner: int) -> None:
+    vmid = start_for(site, step)
+    with migrating(site, vmid, step) as moving:
+        {"qemu": partial(site.kill_qemu, vmid), "service": site.stop_service, "node": site.kill_node}[part](node)
+    status, answer = moving.wait()
+    if node == TARGET or part == "qemu":  # otherwise, the command has lost its service
+        assert status == (0 if winner == TARGET else 1), answer
+    if part == "node":
+        site.check_runs_only_on(vmid, winner)
+    site.repair()
+    site.check_runs_only_on(vmid, winner)
+    if winner == SOURCE:
+        check_target_is_clean(site, vmid)
+    site.run("migrate", vmid, "n3", "--online")  # nothing is left in its QEMU
+    site.check_runs_only_on(vmid, 3)
+
+
+@seldom
+@pytest.mark.parametrize("part", ["qemu", "node"])
+def test_a_source_that_dies_while_memory_is_copied_leaves_the_guest_down(site: Site, part: str) -> None:
+    """The guest starts again from its disk, as after a crash."""
+    vmid = start_for(site, "memory")
+    with migrating(site, vmid, "memory") as moving:
+        site.kill_qemu(vmid, SOURCE) if part == "qemu" else site.kill_node(SOURCE)
+    moving.fails(1 if part == "qemu" else 5)
+    check_target_is_clean(site, vmid)
+    assert site.qemus(vmid) == [] and site.owner(vmid) == "n1"
+    if part == "node":
+        site.run("take", vmid, "--from", "n1", "--yes")
+    site.run("start", vmid)
+    site.wait_counting(vmid)
+
+
+@seldom
+def test_a_service_that_dies_before_it_commits_finishes_when_it_returns(site: Site) -> None:
+    """Both services are killed while the target has everything. The target's returns first."""
+    vmid = site.start_guest()
+    with migrating(site, vmid, "commit") as moving:
+        site.stop_service(SOURCE)
+        site.stop_service(TARGET)
+    moving.fails(5)
+    site.start_services(TARGET)
+    site.wait_counting(vmid)
+    site.start_services(SOURCE)
+    site.check_runs_only_on(vmid, TARGET)
+
+
+@seldom
+def test_a_start_on_the_rebooted_source_voids_a_late_commit(site: Site) -> None:
+    vmid = site.start_guest()
+    with migrating(site, vmid, "commit") as moving:
+        site.kill_node(SOURCE)
+        site.repair()
+        site.run("start", vmid)
+    moving.fails(5)
+    check_target_is_clean(site, vmid)
+    assert site.owner(vmid) == "n1" and site.qemus(vmid) == [SOURCE]
+
+
+@seldom
+def test_a_target_that_hangs_before_it_commits_loses_the_guest(site: Site) -> None:
+    vmid = site.start_guest()
+    with migrating(site, vmid, "commit") as moving:
+        assert "has not taken the guest within 5 s" in moving.fails(1)
+        site.wait_counting(vmid)
+    site.check_runs_only_on(vmid, SOURCE)
+    check_target_is_clean(site, vmid)
+
+
+@seldom
+def test_a_qemu_that_hangs_on_the_target_ends_the_pause(site: Site) -> None:
+    """Its kernel still acknowledges the last blocks, so no connection fails."""
+    vmid = site.start_guest()
+    with site.holding(SOURCE, "mirrored") as reached:
+        moving = site.begin("migrate", vmid, "n2", "--online", "--type=insecure", "--max-pause", 0.1)
+        reached()
+        site.qemu(vmid, TARGET).send(signal.SIGSTOP)
+    assert "continues to run on n1" in moving.fails(1)
+    site.check_runs_only_on(vmid, SOURCE)
+    check_target_is_clean(site, vmid)
+
+
+@seldom
+def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None:
+    vmid = site.start_guest()
+    with migrating(site, vmid, "commit") as moving:
+        site.cluster.cut("all", "all")
+    eventually("undecided", lambda: site.state(vmid, SOURCE) == site.state(vmid, TARGET) == "undecided")
+    counted = site.counts(vmid)
+    assert site.run("status", vmid, node=SOURCE)["state"] == "undecided"
+    assert "is busy" in site.attempt("start", vmid, node=SOURCE).fails(6)
+    assert site.counts(vmid) == counted and site.qemus(vmid) == [SOURCE, TARGET]
+    site.repair()
+    moving.fails(5)
+    (winner,) = eventually("one QEMU", lambda: len(found := site.qemus(vmid)) == 1 and found)
+    site.check_runs_only_on(vmid, winner)
+
+
+@seldom
+@needs_root
+@pytest.mark.parametrize("step", ["disks", "memory"])
+def test_a_cut_network_aborts_the_migration_while_the_guest_runs(site: Site, step: str) -> None:
+    vmid = start_for(site, step)
+    with migrating(site, vmid, step) as moving, cut_transfers(site.cluster.lab.base):
+        site.wait_counting(vmid)
+        assert "continues to run on n1" in moving.fails(1)
+        site.check_runs_only_on(vmid, SOURCE)
+        check_target_is_clean(site, vmid)
+
+
+@seldom
+@needs_root
+def test_a_full_disk_on_the_target_aborts_the_migration(site: Site) -> None:
+    vmid = site.add_guest(more=os.urandom(4 << 20))
+    site.put(path := guest_path("n1", vmid), site.read(path).replace(".raw", ".raw,cache=writeback"))
+    site.run("start", vmid)
+    site.images(vmid, TARGET).mkdir(parents=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", site.images(vmid, TARGET)], check=True)
+    try:
+        assert "No space left on device; guest" in site.attempt("migrate", vmid, "n2", "--online").fails(1)
+        site.check_runs_only_on(vmid, SOURCE)
+        check_target_is_clean(site, vmid)
+    finally:
+        subprocess.run(["umount", "--lazy", site.images(vmid, TARGET)], check=True)
+
+
+async def test_a_commit_and_a_take_back_at_the_same_time_have_one_winner(site: Site) -> None:
+    vmid, winners = site.add_guest(), set()
+    async with AsyncClient(site.cluster.lab.socket(1)) as one, AsyncClient(site.cluster.lab.socket(2)) as two:
+        for race in range(50):
+            guest = await tree.require_guest(one, vmid)
+            source, target = (one, two) if guest.node == "n1" else (two, one)
+            change = await tree.plan_move(target, guest, await tree.require_node(target))
+
+            async def plan(change: tree.Change = change) -> tree.Change:
+                return change
+
+            async def after(delay: float, attempt: object) -> bool:
+                await asyncio.sleep(delay)
+                return await attempt
+
+            delay = race % 10 / 1000
+            kept, moved = await asyncio.gather(
+                after(delay * (race % 2), tree.void(source, guest, lambda: None)),
+                after(delay * (1 - race % 2), tree.decide(target, guest, plan, lambda: None)),
+            )
+            assert kept != moved and moved == ((await tree.require_guest(one, vmid)).node != guest.node)
+            winners.add(moved)
+    assert winners == {True, False}
+
+
+@seldom
+async def test_with_two_node_neither_half_decides(tmp_path: Path) -> None:
+    """Both halves are quorate and accept writes, so both would win."""
+    with labs(tmp_path) as make:
+        cluster = make(2, "quorum.two_node=1")
+        async with AsyncClient(cluster.lab.socket(1)) as one, AsyncClient(cluster.lab.socket(2)) as two:
+            await tree.prepare_store(one, "n1")
+            await one.put(guest_path("n1", 100), b"")
+            guest, doubts = await tree.require_guest(two, 100), []
+            cluster.cut("1", "2")
+            for node in (1, 2):
+                cluster.wait_ring(node)
+                assert cluster.status(node)["quorum"]["quorate"]
+            plan = partial(tree.plan_move, two, guest, await tree.require_node(two))
+            both = asyncio.gather(
+                tree.void(one, guest, partial(doubts.append, 1)),
+                tree.decide(two, guest, plan, partial(doubts.append, 2)),
+            )
+            await asyncio.to_thread(eventually, "doubts", lambda: doubts.count(1) > 2 and doubts.count(2) > 2)
+            cluster.heal()
+            assert sorted(await both) == [False, True]

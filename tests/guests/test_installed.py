@@ -1,0 +1,127 @@
+"""Guests on hosts with systemd, with the rights that the installed units give."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.guests.site import needs_qemu
+from tests.live.hosts import NamespaceHost, hosts, run_parallel, wait
+from tests.live.systemd_host import boot_systemd
+from tests.live.test_installed import CTL, PROGRAM, join_cluster, package, provide_program  # noqa: F401
+
+pytestmark = [
+    pytest.mark.live,
+    needs_qemu,
+    pytest.mark.turn(4, seconds=50),
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root installs for all users"),
+]
+UNIT = "clusterd-guest@106.service"
+
+
+@pytest.fixture(scope="module")
+def nodes(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NamespaceHost]]:  # noqa: F811
+    """Yield the nodes uno and tre, each with the bridge vmbr0. Guest 106 runs on uno."""
+    with hosts(tmp_path_factory.mktemp("hosts"), ["uno", "tre"], networks=2) as (first, second):
+        for host in (first, second):
+            provide_program(host, package)
+            host.environment["PATH"] = f"/usr/local/bin:{os.environ['PATH']}"
+            host.run_line(f"ip address add 10.1.2.{host.number}/24 dev eth1; ip link add vmbr0 up type bridge")
+            host.run_line("grep -q ^kvm: /etc/group || groupadd --system kvm")  # udev's, on a real host
+        with boot_systemd(first) as one, boot_systemd(second) as two:
+            run_parallel(*(lambda host=host: host.run(f"{PROGRAM}/bin/clusterctl", "install") for host in (one, two)))
+            one.run(CTL, "create", "prod")
+            join_cluster(two, one)
+            for host in (one, two):
+                host.run_line("systemctl enable --now clusterd-guests")
+            wait(
+                lambda: one.run(CTL, "guest", "create", "106", "--demo", "--net", "vmbr0", check=False).returncode == 0
+            )
+            one.run_line("qm start 106")
+            yield [one, two]
+
+
+def owner_first(nodes: list[NamespaceHost]) -> list[NamespaceHost]:
+    name = json.loads(nodes[0].run(CTL, "guest", "status", "106", "--json").stdout)["node"]
+    return sorted(nodes, key=lambda host: host.name != name)
+
+
+def main_pid(host: NamespaceHost) -> str:
+    return host.run("systemctl", "show", "--value", "--property=MainPID", UNIT).stdout.strip()
+
+
+def counts(host: NamespaceHost) -> str:
+    return host.run("cat", "/run/clusterd-guests/106.console").stdout
+
+
+def wait_counting(host: NamespaceHost) -> None:
+    before = len(counts(host))
+    wait(lambda: len(counts(host)) > before + 30)
+
+
+def test_qemu_has_no_root_no_files_and_no_network(nodes: list[NamespaceHost]) -> None:
+    host, _ = owner_first(nodes)
+    pid = main_pid(host)
+    status = dict(
+        line.split(":\t", 1) for line in host.run("cat", f"/proc/{pid}/status").stdout.splitlines() if ":\t" in line
+    )
+    assert status["Name"].startswith("qemu-system") and "0" not in status["Uid"].split()
+    assert (int(status["CapBnd"], 16), status["NoNewPrivs"], status["Seccomp"]) == (0, "1", "2")
+    assert f"/clusterd-guests.slice/{UNIT}" in host.run("cat", f"/proc/{pid}/cgroup").stdout
+    assert "eth0" not in host.run("cat", f"/proc/{pid}/net/dev").stdout
+    for hidden in ("var/lib/vz", "run/clusterd", "run/clusterd-guests", "etc/pve/nodes"):
+        assert host.run("test", "-e", f"/{hidden}").returncode == 0
+        assert host.run("test", "-e", f"/proc/{pid}/root/{hidden}", check=False).returncode == 1
+    assert "master vmbr0" in host.run("ip", "link", "show", "tap106i0").stdout
+
+
+def test_r257_the_example_of_the_manual(nodes: list[NamespaceHost]) -> None:
+    """The guest announces its address to the new bridge, and leaves no device and no unit behind."""
+    one, tre = nodes
+    wait_counting(one)
+    assert (
+        "ready to receive at 10.1.2.2"
+        in one.run_line("qm migrate 106 tre --online --migration_network 10.1.2.0/24").stdout
+    )
+    wait_counting(tre)
+    numbers = list(map(int, (counts(one) + counts(tre)).split()[:-1]))
+    assert numbers == list(range(1, len(numbers) + 1))
+    mac = one.run_line("qm config 106").stdout.partition("virtio=")[2][:17].lower()
+    wait(lambda: f"{mac} dev tap106i0" in tre.run("bridge", "fdb", "show").stdout)
+    assert "tap106i0" not in one.run("ip", "link").stdout and main_pid(one) == "0"
+    assert "clusterd-guest" not in one.run("systemctl", "--failed").stdout
+    tre.run(CTL, "guest", "replicate", "106", "uno")
+    assert "changed blocks: 64.0 KiB" in tre.run(CTL, "guest", "replicate", "106", "uno").stdout
+
+
+def test_a_restart_touches_no_guest_and_stopping_its_unit_shuts_it_down(nodes: list[NamespaceHost]) -> None:
+    """The unit alone cannot start it again."""
+    host, _ = owner_first(nodes)
+    pid = main_pid(host)
+    host.run("systemctl", "restart", "clusterd")
+    wait(lambda: host.run_line("qm status 106", check=False).stdout == "status: running\n")
+    assert main_pid(host) == pid
+    host.run("systemctl", "stop", UNIT)
+    wait(lambda: "has switched itself off" in host.run(CTL, "guest", "log", "106").stdout)
+    host.run("systemctl", "start", UNIT, check=False)
+    wait(lambda: main_pid(host) == "0")
+    host.run(CTL, "wait-quorum", "--timeout", "30")
+    wait(lambda: host.run_line("qm start 106", check=False).returncode == 0)
+
+
+def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHost]) -> None:
+    """These hosts have no watchdog, so the command refuses, and the test marks the guest as the service would."""
+    host, _ = owner_first(nodes)
+    refusal = host.run(CTL, "guest", "protect", "106", check=False).stderr
+    assert "2 of the 3 votes" in refusal and "watchdog" in refusal
+    host.run("systemctl", "start", "clusterd-guests-guard")
+    host.run_line("echo 10 > /run/clusterd-guests/106/patience")
+    wait_counting(host)
+    host.run("systemctl", "kill", "--signal=STOP", "clusterd-guests-guard")
+    wait(lambda: main_pid(host) == "0")
+    assert host.run_line("systemctl show --value --property=Result clusterd-guests-fence").stdout == "success\n"

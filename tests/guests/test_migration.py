@@ -1,0 +1,186 @@
+"""Guests move, with and without their disks and their memory."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from guests.config.guest_file import guest_path
+from tests.guests.site import Site, needs_qemu
+from tests.guests.wiretap import needs_root, wiretap
+from tests.live.cluster import eventually
+
+pytestmark = [pytest.mark.live, needs_qemu]
+seldom = pytest.mark.turn(6, seconds=2)
+SECRET = b"a secret on the disk. " * 512 * 8
+
+
+def test_r247_a_running_guest_moves_with_its_local_disks(site: Site) -> None:
+    """Both disks arrive intact, the old ones are removed, and no count is missing."""
+    content = os.urandom(2 << 20)
+    vmid = site.add_guest(form="qcow2", more=content)
+    (site.images(vmid, 1) / "data.raw").write_bytes(content)
+    site.put(path := guest_path("n1", vmid), site.read(path) + f"virtio1: local:{vmid}/data.raw\n")
+    site.run("start", vmid)
+    site.wait_counting(vmid)
+    for node in (2, 1):
+        moved = site.run("migrate", vmid, f"n{node}", "--online")
+        assert moved["online"] and moved["pause_s"] > 0 and len(moved["disks"]) == 2
+        site.check_runs_only_on(vmid, node)
+        assert site.volumes(vmid, 3 - node) == []
+    site.run("shutdown", vmid)
+    assert site.read_disk(site.images(vmid, 1) / f"vm-{vmid}-disk-0.qcow2") == (site.counts(vmid)[-1], content)
+    assert (site.images(vmid, 1) / "data.raw").read_bytes() == content
+    assert not list(site.folder.glob("n?/guests/run/*/keys/*"))
+
+
+@seldom
+@pytest.mark.parametrize("shared", [True, False], ids=["shared", "local"])
+def test_r248_a_stopped_guest_moves_and_continues(site: Site, shared: bool) -> None:
+    vmid = site.start_guest(shared=shared)
+    assert "add --online" in site.attempt("migrate", vmid, "n2").fails(2)
+    site.run("shutdown", vmid)
+    assert not site.run("migrate", vmid, "n2")["online"]
+    assert site.volumes(vmid, 1) == [] and site.qemus(vmid) == []
+    site.run("start", vmid)
+    site.check_runs_only_on(vmid, 2)
+
+
+@seldom
+@needs_root
+def test_r249_memory_is_encrypted_unless_the_type_is_insecure(site: Site) -> None:
+    """The wire shows the guest's program only if it is insecure, and never the content of its disk."""
+    vmid = site.start_guest(more=SECRET)
+    program = bytes.fromhex("66ff060080b80043")
+    for node, options, in_plain in ((2, (), False), (1, ("--type", "insecure"), True)):
+        with wiretap(site.cluster.lab.base) as wire:
+            site.run("migrate", vmid, f"n{node}", "--online", *options)
+        assert len(wire.data) > 1 << 19
+        assert (program in wire.data, SECRET[:44] in wire.data) == (in_plain, False)
+        site.check_runs_only_on(vmid, node)
+
+
+@seldom
+@needs_root
+def test_r253_the_network_is_that_of_the_cluster_of_the_file_or_of_the_command(site: Site) -> None:
+    vmid, base = site.start_guest(), site.cluster.lab.base
+    for node, option, given, link in ((2, "", "", 0), (1, 3, "", 3), (2, 3, f"--network=127.{base}.4.0/24", 4)):
+        site.put("datacenter.cfg", f"migration: secure,network=127.{base}.{option}.0/24\n" if option else "")
+        with wiretap(base) as wire:
+            site.run("migrate", vmid, f"n{node}", "--online", *filter(None, [given]))
+        assert wire.addresses == {f"127.{base}.{link}.1", f"127.{base}.{link}.2"}
+    assert "n2 has no address in 10.9.0.0/16" in site.attempt(
+        "migrate", vmid, "n1", "--online", "--network=10.9.0.0/16"
+    ).fails(1)
+    site.check_runs_only_on(vmid, 2)
+
+
+@seldom
+def test_r175_a_node_is_drained_with_several_migrations_at_once(site: Site) -> None:
+    """A guest that cannot move stays, and does not stop the others."""
+    running = [site.start_guest(shared=shared) for shared in (True, False)]
+    stopped, stuck = site.add_guest(), site.add_guest(unused0="local:1/old.raw")
+    with site.holding(2, "commit") as reached:
+        draining = site.begin("drain", "n1", "--to", "n2")
+        reached()
+        eventually("two at once", lambda: [site.state(vmid, 2) for vmid in running] == ["arriving"] * 2)
+    status, answer = draining.wait()
+    assert (status, [row["node"] for row in answer["guests"]]) == (1, ["n2", "n2", "n2", None])
+    assert "unused0" in answer["guests"][-1]["error"]["message"]
+    for vmid in running:
+        site.check_runs_only_on(vmid, 2)
+    assert (site.owner(stopped), site.owner(stuck)) == ("n2", "n1")
+    assert all(row["node"] in ("n1", "n3") for row in site.run("drain", "n2", "--dry-run")["guests"])
+
+
+@seldom
+def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
+    """At 2 MiB/s, the 512 KiB that it changes all the time need a quarter of a second."""
+    vmid = site.start_guest(shared=True, dirty=128)
+    moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 2048, "--max-pause", 0.1)
+    assert re.search(r"too fast for a pause of 0.1 s; guest \d+ continues to run on n1", moving.fails(1))
+    site.check_runs_only_on(vmid, 1)
+    site.run("migrate", vmid, "n2", "--online", "--bwlimit", 2048)
+    site.check_runs_only_on(vmid, 2)
+
+
+@seldom
+def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
+    vmid = site.start_guest(more=os.urandom(8 << 20))
+    moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 512)
+    eventually("progress", lambda: (state := site.report(1).guests[vmid]).detail.startswith("disks: ") and state.peer)
+    row = site.run("status", vmid)
+    assert (row["state"], row["peer"]) == ("moving", "n2")
+    assert f"guest {vmid} is busy: it is moving to n2" in site.attempt("migrate", vmid, "n3", "--online").fails(6)
+    moving.process.send_signal(signal.SIGINT)
+    assert "aborted on request" in moving.fails(1)
+    site.check_runs_only_on(vmid, 1)
+    eventually("no leftovers", lambda: site.volumes(vmid, 2) == [])
+
+
+@seldom
+def test_a_wrong_key_and_a_stranger_are_refused(site: Site, tmp_path: Path) -> None:
+    """Neither disturbs the migration."""
+    vmid, address = site.start_guest(), f"127.{site.cluster.lab.base}.0.2"
+    (tmp_path / "keys.psk").write_text(f"guest:{'00' * 32}\n")
+    with site.holding(1, "attach") as reached:
+        moving = site.begin("migrate", vmid, "n2", "--online", "--type", "insecure")
+        reached()
+        export = f"driver=nbd,host={address},port=60000,export=virtio0"
+        key = ["--object", f"tls-creds-psk,id=k,dir={tmp_path},username=guest,endpoint=client"]
+        for words, reason in (([export], "TLS"), ([f"{export},tls-creds=k", *key], "handshake failed")):
+            done = subprocess.run(
+                ["qemu-img", "info", "--image-opts", *words], capture_output=True, text=True, check=False
+            )
+            assert done.returncode and reason in done.stderr
+        with pytest.raises(ConnectionError), socket.create_connection((address, 60001)) as stranger:
+            stranger.recv(1)
+    moving.succeeds()
+    site.check_runs_only_on(vmid, 2)
+
+
+@seldom
+def test_what_the_target_lacks_is_found_before_anything_is_copied(site: Site) -> None:
+    vmid = site.add_guest()
+    site.put("storage.cfg", "dir: local\n\tpath /var/lib/vz\n\tnodes n1,n3\n")
+    assert "n2 cannot run" in (text := site.attempt("migrate", vmid, "n2").fails(2)) and "does not include n2" in text
+    assert site.run("migrate", vmid, "n3", "--dry-run")["disks"] and site.owner(vmid) == "n1"
+    site.put(path := guest_path("n1", vmid), site.read(path) + "[before-update]\n")
+    assert "snapshots of the local volume" in site.attempt("migrate", vmid, "n3").fails(2)
+    site.attempt("migrate", vmid, "n9").fails(7)
+
+
+@seldom
+def test_an_old_volume_on_the_target_is_kept(site: Site) -> None:
+    vmid = site.add_guest()
+    site.images(vmid, 2).mkdir(parents=True)
+    (site.images(vmid, 2) / f"vm-{vmid}-disk-0.raw").write_bytes(b"only here")
+    (warning,) = site.run("migrate", vmid, "n2")["warnings"]
+    assert Path(warning.rpartition(": ")[2]).read_bytes() == b"only here"
+
+
+@seldom
+def test_an_edit_during_a_migration_keeps_the_guest_on_its_node(site: Site) -> None:
+    vmid = site.start_guest()
+    with site.holding(2, "commit") as reached:
+        moving = site.begin("migrate", vmid, "n2", "--online")
+        reached()
+        site.put(path := guest_path("n1", vmid), site.read(path) + "onboot: 1\n")
+    assert "its file was changed" in moving.fails(1)
+    site.check_runs_only_on(vmid, 1)
+
+
+@seldom
+def test_a_shared_storage_that_is_not_marked_as_such_is_not_emptied(site: Site) -> None:
+    """The target would rename the running guest's disk, and the source would remove the new one."""
+    vmid = site.start_guest()
+    site.images(vmid, 2).parent.mkdir(parents=True, exist_ok=True)
+    site.images(vmid, 2).symlink_to(site.images(vmid, 1))
+    assert "add `shared 1` to local" in site.attempt("migrate", vmid, "n2", "--online").fails(2)
+    assert site.volumes(vmid, 1) == [f"vm-{vmid}-disk-0.raw"]

@@ -1,0 +1,71 @@
+"""The web interface shows guests, starts and moves them, and its metrics and problems know them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.guests.site import Site, needs_qemu
+from tests.live.conftest import browser  # noqa: F401
+from tests.live.pages import Pages, accessibility_faults
+
+pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(4, seconds=25), pytest.mark.usefixtures("browser")]
+
+
+@pytest.fixture
+def pages(browser: Browser, site: Site) -> Iterator[Pages]:  # noqa: F811
+    opened = Pages(browser, site.cluster)
+    yield opened
+    opened.close()
+
+
+def run_dialog(page: Page, button: str) -> None:
+    page.get_by_role("button", name=button, exact=True).click()
+    expect(page.get_by_role("status").first).to_contain_text("Done")
+    page.get_by_role("link", name="Continue").click()
+
+
+def test_a_guest_is_started_moved_and_taken(pages: Pages, site: Site) -> None:
+    vmid = site.add_guest(shared=True, name="web")
+    page = pages.open("/", node=3)
+    page.get_by_role("link", name="Guests").click()
+    page.get_by_role("link", name=f"{vmid} web").click()
+    page.get_by_role("link", name="Start", exact=True).click()
+    run_dialog(page, "Start")
+    page.get_by_role("link", name="Move").click()
+    page.get_by_role("radio", name="n2").check()
+    expect(page.get_by_text(f"guest {vmid} can move from n1 to n2")).to_be_visible()
+    run_dialog(page, "Move")
+    site.check_runs_only_on(vmid, 2)
+    assert accessibility_faults(page) == []
+    metrics = page.request.get(pages.address("/metrics", 3)).text()
+    assert f'clusterd_guest_info{{guest="{vmid}",name="web",node="n2",state="running"}} 1' in metrics
+    site.kill_node(2)
+    page.get_by_role("link", name="Take from n2").click()  # the page has updated itself
+    expect(page.get_by_text("problems need attention")).to_be_visible()
+    assert (
+        'clusterd_problems{check="guests",severity="warning"} 1'
+        in page.request.get(pages.address("/metrics", 3)).text()
+    )
+    page.get_by_role("checkbox", name="I have made sure that n2 is switched off").check()
+    run_dialog(page, "Take")
+    assert urlsplit(page.url).path == f"/guests/{vmid}" and site.owner(vmid) != "n2"
+
+
+def test_a_guest_is_created_with_the_proposed_number_and_destroyed(pages: Pages, site: Site) -> None:
+    site.put("datacenter.cfg", "next-id: lower=4000\n")
+    page = pages.open("/guests", node=3)
+    page.get_by_role("link", name="Create a guest").click()
+    expect(page.get_by_text("the next free one, now 4000")).to_be_visible()
+    page.get_by_label("Name").fill("db")
+    run_dialog(page, "Create")
+    page.get_by_role("link", name="4000 db").click()
+    for dialog in ("protect", "replicate", "drain", "shutdown", "destroy"):
+        page.goto(pages.address(f"/change/guest-{dialog}?ID=4000", 3))
+        expect(page.get_by_text(f"clusterctl guest {dialog}")).to_be_visible()
+    page.get_by_role("checkbox").check()
+    run_dialog(page, "Destroy")
+    expect(page.get_by_text("There are no guests.")).to_be_visible()

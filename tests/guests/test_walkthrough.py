@@ -1,0 +1,44 @@
+"""The first section of docs/guests.md works as printed."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from clusterd.lab import actions
+from guests.qemu.places import Places
+from tests.guests.site import needs_qemu
+from tests.live.cluster import ROOT, eventually
+
+pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(3, seconds=10)]
+
+
+def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path) -> None:
+    section = (ROOT / "docs/guests.md").read_text().partition("## Try it")[2].partition("\n## ")[0]
+    name, console = f"guests-{os.getpid()}", None
+    environment = {**os.environ, "CLUSTERD_LAB": name}
+    try:
+        for line in re.findall(r"^\$ clusterctl (.*)", section, re.M):
+            command = [sys.executable, "-m", "clusterd.cli", *line.split()]
+            if "lab up" in line:
+                command += ["--dir", str(tmp_path / "lab")]
+            if "console" in line:
+                console = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=-1, stderr=-1)
+                assert b"on n1" in console.stderr.readline()
+                continue
+            if "lab down" in line:
+                qemu = Places(tmp_path / "lab/n2").process("100")
+            done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+            assert done.returncode == 0, (line, done.stderr)
+            if "migrate" in line:
+                assert b"on n2" in console.stderr.readline()
+        counts = list(map(int, console.communicate(timeout=20)[0].split()[1:-1]))
+        assert len(counts) > 10 and counts == list(range(counts[0], counts[0] + len(counts)))
+        eventually("the end of the lab's guests", lambda: not qemu.exists())
+    finally:
+        actions.down(name, keep=False)
