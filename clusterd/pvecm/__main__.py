@@ -10,7 +10,7 @@ import sys
 from collections.abc import Sequence
 from typing import NoReturn
 
-from clusterd.cli.output import final_status, write_stderr
+from clusterd.cli.output import OutputLost, final_status, write_stderr
 from clusterd.cli.process import run_and_exit
 from clusterd.cli.specs.pvecm import COMMANDS
 from clusterd.cli.specs.pvecm_command import Command, Failure
@@ -44,6 +44,11 @@ def _run(words: list[str], commands: Sequence[Command]) -> int:
         return 255
     except KeyboardInterrupt:
         return 130
+    except OutputLost as lost:
+        write_stderr(str(lost))
+        return 255
+    except BrokenPipeError:  # the reader has exited, which is the normal end of a stream
+        return 0
 
 
 if __name__ == "__main__":

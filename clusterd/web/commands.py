@@ -32,7 +32,7 @@ MAX_KEPT = 50
 """Commands whose output can still be shown."""
 PREVIEW_TIMEOUT = 20.0
 TIMEOUT = 900.0
-"""Seconds after which a command is killed. Every command that the pages use ends much earlier by itself."""
+"""Seconds after which a command is killed. Only those that copy large amounts of data need longer."""
 
 LAST_SECONDS = 6.0
 """Seconds for which a stopping web service waits for running commands. Its systemd unit allows for that."""
@@ -130,6 +130,7 @@ class Commands:
         about: Mapping[str, str] | None = None,
         repeatable: bool = False,
         asked: bool = False,
+        unlimited: bool = False,
     ) -> Command:
         """Start a command and return it immediately.
 
@@ -138,6 +139,7 @@ class Commands:
         secret:     sent to the command's standard input.
         repeatable: the arguments contain an operation id, so the command can be repeated.
         asked:      see Command.
+        unlimited:  TIMEOUT does not apply.
         Raises LimitExceeded and UsageError.
         """
         _check_words(words)
@@ -148,7 +150,9 @@ class Commands:
         ended = [ident for ident, one in self._kept.items() if one.status is not None]
         for ident in ended[: max(0, len(self._kept) - MAX_KEPT)]:
             del self._kept[ident]
-        task = asyncio.create_task(self._run(command, caller, words, secret, TIMEOUT, LAST_SECONDS))
+        task = asyncio.create_task(
+            self._run(command, caller, words, secret, None if unlimited else TIMEOUT, LAST_SECONDS)
+        )
         self._tasks[task] = caller
         task.add_done_callback(self._tasks.pop)
         return command
@@ -176,7 +180,13 @@ class Commands:
         return read_answer(command)
 
     async def _run(
-        self, command: Command, caller: Caller, words: Sequence[str], secret: str, timeout: float, last: float = 0.0
+        self,
+        command: Command,
+        caller: Caller,
+        words: Sequence[str],
+        secret: str,
+        timeout: float | None,
+        last: float = 0.0,
     ) -> None:
         """Run a command. last: seconds for which it can still finish its change if this call is cancelled."""
         environment = {

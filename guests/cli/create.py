@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import format_size
-from clusterd.cli.steps import confirm
 from clusterd.client import ClientError, Denied, UsageError
 from guests.cli.session import Session, command
 from guests.cluster import numbers, tree
@@ -109,7 +108,7 @@ async def destroy(session: Session) -> int:
     guest = await session.guest()
     await session.exchange()
     name = f" ({guest.keys['name'][:128]!r})" if "name" in guest.keys else ""
-    confirm(f"Destroy guest {guest.vmid}{name} and all its disks? (yes/no)", session.context["yes"])
+    await session.confirm(f"Destroy guest {guest.vmid}{name} and all its disks? (yes/no)", session.context["yes"])
     done = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
     for node in done["copies"]:
         try:

@@ -8,7 +8,6 @@ from typing import Any
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error
-from clusterd.cli.steps import confirm
 from clusterd.client import ClientError, Failed, UsageError
 from clusterd.config import datacenter
 from guests.cli.session import Session, command
@@ -100,8 +99,7 @@ async def _move_away(session: Session, row: GuestRow, free: dict[str, int]) -> d
     refusal: ClientError = Failed("clusterd-guests is not running on any other node")
     needed = 0 if row["state"] == "stopped" else row["memory_mib"] or 0
     for node in sorted(free, key=lambda name: (name not in holders or free[name] < needed, -free[name], name)):
-        if session.interrupted:
-            raise Failed("aborted on request")
+        session.check_interrupt()
         free[node] -= needed
         arguments: dict[str, Any] = {"vmid": row["id"], "node": node, "quiet": True}
         try:
@@ -110,6 +108,7 @@ async def _move_away(session: Session, row: GuestRow, free: dict[str, int]) -> d
             free[node] += needed
             refusal = error
             continue
+        session.check_interrupt()
         return checked if wishes["dry_run"] else await session.ask(row["node"], "migrate", **arguments, wishes=wishes)
     raise refusal
 
@@ -136,9 +135,11 @@ async def take(session: Session) -> int:
     if context["dry-run"]:
         return session.finish(answer, f"{target} can take guest {vmid}")
     if not found["fenced"]:
-        confirm(f"Is {source} switched off? (yes/no)", context["yes"])
+        await session.confirm(f"Is {source} switched off? (yes/no)", context["yes"])
     if found["copy_time"]:
-        confirm(f"Use the copy that is {_age(found['copy_time'])} old? (yes/no)", context["use-copy"], "--use-copy")
+        await session.confirm(
+            f"Use the copy that is {_age(found['copy_time'])} old? (yes/no)", context["use-copy"], "--use-copy"
+        )
     await session.ask(target, "take", vmid=vmid, node=source, confirmed=found["confirm"])
     then = (
         "It is protected, so it starts by itself."

@@ -14,8 +14,8 @@ from typing import Any
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import command_name, printable, write
-from clusterd.cli.steps import Steps
-from clusterd.client import AsyncClient, ClientError, NoQuorum
+from clusterd.cli.steps import Steps, confirm
+from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum
 from clusterd.setup.audit import describe_user
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, open_exchange
@@ -59,6 +59,12 @@ class Session:
             self._exchange = await self._opened.enter_async_context(open_exchange(self.cluster))
         return self._exchange
 
+    async def confirm(self, question: str, yes: bool, option: str = "--yes") -> None:
+        """Ask the user, outside the group: its messages would pile up meanwhile. See clusterd/cli/steps.py."""
+        await self._opened.aclose()
+        self._exchange = None
+        confirm(question, yes, option)
+
     async def ask(self, name: str, operation: str, /, *, quiet: bool = False, **arguments: Any) -> dict[str, Any]:
         """Let a node carry out an operation, and return the result. Ctrl-C asks the node to abort it.
 
@@ -95,6 +101,10 @@ class Session:
                 raise NoQuorum(f"{error.message}, and this node has no quorum: {verdict['reason']}") from None
             error.hint = f"if it is off for good, run `clusterctl guest take {guest.vmid} --from {guest.node}`"
             raise
+
+    def check_interrupt(self) -> None:
+        if self.interrupted:
+            raise Failed("aborted on request")
 
     def hint(self, words: str) -> str:
         """Return the command line `clusterctl guest WORDS`, with the options that select this lab's node."""
@@ -138,9 +148,9 @@ def command(function: Callable[[Session], Awaitable[int]]) -> Callable[[CommandC
 
     async def connect(context: CommandContext) -> int:
         credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
-        async with AsyncExitStack() as opened:
-            cluster = AsyncClient(context.socket(), name="clusterctl", credential=credential)
-            return await function(Session(context, await opened.enter_async_context(cluster), opened))
+        cluster = AsyncClient(context.socket(), name="clusterctl", credential=credential)
+        async with cluster, AsyncExitStack() as opened:
+            return await function(Session(context, cluster, opened))
 
     @wraps(function)
     def run(context: CommandContext) -> int:

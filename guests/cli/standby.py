@@ -64,6 +64,11 @@ async def _remove_job(session: Session, vmid: int, node: str) -> int:
         had_copy = (await session.ask(node, "remove-copy", vmid=vmid))["changed"]
     except ClientError as error:
         session.steps.warn(f"a copy on {node} would remain: {error.message}")
+    is_copied = any(job.vmid == vmid for job in jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text))
+    if change.parts and not is_copied and vmid in await tree.read_protections(cluster):
+        session.steps.warn(
+            f"guest {vmid} is still protected, but no node can restart it: run `clusterctl guest unprotect`"
+        )
     changed = bool(change.parts) or had_copy
     result = f"is no longer copied to {node}" if changed else f"was not copied to {node}; nothing was changed"
     return session.finish({"id": vmid, "node": node, "changed": changed}, f"guest {vmid} {result}")

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgpack
 
-from clusterd.client import AsyncClient, ClientError, Failed, OutcomeUnknown
+from clusterd.client import AsyncClient, ClientError, Failed, LimitExceeded, OutcomeUnknown
 from clusterd.client.errors import from_wire
 from guests.cluster.problems import START_HINT
 
@@ -67,12 +67,16 @@ class Call:
     async def send(self, kind: str, **fields: Any) -> None:
         """Send a message. If that fails, the call is lost."""
         ident, is_caller = self.key
-        try:
-            await self._exchange.cluster.send_group(
-                GROUP, [msgpack.packb([VERSION, ident, self.node, is_caller, kind, fields])]
-            )
-        except ClientError:
-            self.on_lost()
+        data = msgpack.packb([VERSION, ident, self.node, is_caller, kind, fields])
+        while True:
+            try:
+                await self._exchange.cluster.send_group(GROUP, [data])
+                return
+            except ClientError as error:
+                if self.lost or not isinstance(error, LimitExceeded):
+                    self.on_lost()
+                    return
+            await asyncio.sleep(1.0)  # the ring is full, and the other side would wait forever
 
     def poll(self) -> Message | None:
         """Return the next message, or None. Raises the other side's error, and ContactLost."""

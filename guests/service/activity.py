@@ -106,5 +106,5 @@ class Activity:
     def on_doubt(self) -> None:
         """Show that the guest must stay paused until the cluster knows who owns it."""
         if self.state != "undecided":
-            self.state, self.detail = "undecided", "paused until the cluster knows which node owns it"
+            self.state, self.detail = "undecided", "paused until more than half of all votes are present"
             self.on_change()

@@ -49,7 +49,12 @@ async def _wait_for_quorum(host: Host) -> dict[int, Guest]:
         with suppress(ClientError):
             await require_own_management(host.cluster)
             await tree.catch_up(host.cluster)
-            if "Forced" not in (await host.cluster.quorum())["flags"]:  # in local mode, the guests may run elsewhere
+            status = await host.cluster.status()
+            if status["cluster"].get("standalone"):
+                host.log.warning("boot: starting no guests: this host has left its cluster, where they may be running")
+                write_boot_list(host.places, [])
+                return {}
+            if "Forced" not in status["quorum"]["flags"]:  # in local mode, the guests may run elsewhere too
                 return await _make_list(host)
         await asyncio.sleep(_POLL)
 
@@ -90,6 +95,8 @@ async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
             await asyncio.sleep(_POLL)
             continue
         except (ClientError, OSError) as cause:
+            if host.is_stopping:
+                return True  # the guest stays on the list, for the next service
             error = as_client_error(cause)
             again = isinstance(error, Unavailable | Conflict) and not last
             text = f"guest {vmid} {'waits to start' if again else 'did not start after the boot'}: {error.message}"

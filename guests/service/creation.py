@@ -47,16 +47,22 @@ class Order:
 async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> Answer:
     """Create a guest and its disks. vmid: None for the next free number. The answer says where the disks are."""
     while True:
-        number = vmid or await numbers.next_number(host.cluster, reserve=True)
+        number = vmid or await numbers.next_number(host.cluster, reserve=False)
+        if not vmid and (other := host.activities.get(number)):
+            await other.ended.wait()
+            continue
         async with host.occupy(number, "it is being created", caller) as activity:
-            if (disks := await _create(host, activity, order)) is not None:
+            if (disks := await _create(host, activity, order, is_next=not vmid)) is not None:
                 return {"id": number, "disks": disks}
         if vmid:
             raise Conflict(f"guest {vmid} exists already", "omit the number to get a free one")
 
 
-async def _create(host: Host, activity: Activity, order: Order) -> list[Answer] | None:
-    """Create the file, which takes the number, and then the disks. Return None if the number is in use."""
+async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -> list[Answer] | None:
+    """Create the file, which takes the number, and then the disks. Return None if the number is in use.
+
+    is_next: the number must still be the next free one, so that another user's reservation is respected.
+    """
     vmid, cluster, storages = activity.vmid, host.cluster, await host.read_storages()
     me = (await tree.require_node(cluster))["name"]
     volumes = {storages.new_volume(name, vmid, place): size for place, (name, size) in enumerate(order.disks)}
@@ -65,13 +71,17 @@ async def _create(host: Host, activity: Activity, order: Order) -> list[Answer] 
     path = guest_path(me, vmid)
     while True:
         await tree.catch_up(cluster)
+        change = await numbers.plan_release(cluster, vmid)
         if vmid in await numbers.used_numbers(cluster):
+            return None
+        if is_next and vmid != await numbers.next_number(cluster, reserve=False):
             return None
         for volume in volumes:
             if await asyncio.to_thread(host.volumes.exists, volume):
+                if await tree.find_guest(cluster, vmid):  # another node has just created it on a shared storage
+                    return None
                 hint = f"check and remove {host.volumes.path(volume)}, or choose another number"
                 raise Conflict(f"the volume {volume} is left from an earlier guest {vmid}", hint)
-        change = await numbers.plan_release(cluster, vmid)
         change.write(path, File(), text)
         with suppress(Conflict):  # another guest or another reservation came first
             await change.commit(cluster)

@@ -308,6 +308,7 @@ class _Departure:
         host, activity, plan = self._host, self._activity, self._plan
         vmid, name = plan.guest.vmid, plan.target["name"]
         boot_list.cross_off(host.places, vmid)
+        host.shutting_down.discard(vmid)
         if self._pause is not None:
             memory = (
                 f"{format_size(plan.machine.memory << 20)}, {'encrypted' if plan.route.secure else 'not encrypted'}"

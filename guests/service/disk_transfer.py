@@ -163,7 +163,9 @@ class Sender:
                 seen, seen_at = done, loop.time()
             elif loop.time() > seen_at + (limit := _STALL if done else _ZEROING):
                 raise Failed(f"copying to {self.activity.peer} has made no progress for {limit:g} s")
-            await self.activity.progress(f"disks: {format_size(done)} of {format_size(total)}")
+            await self.activity.progress(
+                f"disks: {f'{format_size(done)} of {format_size(total)}' if total else 'preparing'}"
+            )
             await self.instance.wait_change()
         for job in jobs if status == "concluded" else ():
             await self.instance.execute("job-dismiss", {"id": job["id"]})

@@ -7,12 +7,12 @@ import subprocess
 import sys
 from collections.abc import Mapping
 
-from clusterd.client import Failed
+from clusterd.client import Conflict, Failed, NoQuorum
 from clusterd.host.process_stat import read_stat
-from guests.cluster.majority import require_majority
 from guests.config.machine import Machine
 from guests.config.storage import Volume
 from guests.fencing import guard, watchdog
+from guests.fencing.timing import find_quorum_obstacles
 from guests.qemu.places import Process, read_record, write_record
 from guests.qemu.programs import run_program
 from guests.service.host import Host
@@ -34,9 +34,13 @@ async def check_fencing(host: Host) -> None:
 
 
 async def start_guard(host: Host) -> None:
-    """Start the guard, unless it is running. Raises Failed, and NoQuorum if it would stop a guest at once."""
+    """Start the guard, unless it is running. Raises ClientError if this node may not run protected guests."""
     hint = "to run it anyway, first use `clusterctl guest unprotect`"
-    require_majority(await host.cluster.status(), "a protected guest", hint)
+    status = await host.cluster.status()
+    if not status["quorum"]["quorate"]:
+        raise NoQuorum(f"a protected guest needs quorum: {status['quorum']['reason']}")
+    if obstacles := find_quorum_obstacles(status):
+        raise Conflict(f"a protected guest cannot start: {'; '.join(obstacles)}", hint)
     await check_fencing(host)
     await keep_guard(host)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -31,6 +31,7 @@ from guests.service.copies import Copies
 if TYPE_CHECKING:
     from structlog.stdlib import BoundLogger
 
+_DISK_ERROR = "a disk is full or has failed"
 _ABORT_TIMEOUT = 30.0  # seconds to wait for the end of an operation that was aborted
 
 
@@ -40,6 +41,7 @@ class Host:
     instances:  the QEMUs of guests, by number. One that has just ended may still be listed.
     activities: the operations in progress, by guest.
     troubles:   what needs attention, by guest and subject.
+    shutting_down: the guests whose power button a user has pressed. They stay off, even if they take long.
     changed:    set when a guest, its file or the cluster may have changed; the supervisor waits for it.
     """
 
@@ -56,6 +58,7 @@ class Host:
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
         self.troubles: dict[tuple[int, str], Trouble] = {}
+        self.shutting_down: set[int] = set()
         self.absences = Absences()
         self.is_stopping = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -154,7 +157,7 @@ class Host:
         async with self._publishing:
             states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
             busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
-            report = Report(0, 0, busy, self.copies.times(), sorted(self.troubles.values()))
+            report = Report(0, 0, busy, self.copies.times(), sorted([*self.troubles.values(), *_find_stalls(busy)]))
             last, when = self._published
             if report != last or time.monotonic() > when + reports.INTERVAL / 2:
                 data = report._replace(time=int(time.time()), memory=available_memory()).encode()
@@ -178,7 +181,19 @@ class Host:
             return GuestState("paused", since, detail="its node is not part of a majority" if instance.patience else "")
         if instance.status == "running":
             return GuestState("running", since)
-        return GuestState("paused", since, detail="a disk is full or has failed" * (instance.status == "io-error"))
+        return GuestState("paused", since, detail=_DISK_ERROR * (instance.status == "io-error"))
+
+
+def _find_stalls(states: dict[int, GuestState]) -> Iterator[Trouble]:
+    """Yield a problem for each guest that stands still until someone acts."""
+    for vmid, state in states.items():
+        if state.state == "undecided":
+            fix = "Bring the missing nodes back, or remove them with clusterctl delnode --force"
+            yield Trouble("error", f"guest {vmid} is paused: only a majority can decide its migration", fix)
+        elif state.detail == _DISK_ERROR:
+            yield Trouble(
+                "error", f"guest {vmid} is paused: {_DISK_ERROR}", f"Make room, then: clusterctl guest start {vmid}"
+            )
 
 
 def available_memory() -> int:

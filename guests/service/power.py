@@ -25,6 +25,7 @@ async def start(host: Host, caller: Caller, vmid: int) -> Answer:
     """Start a guest, or let a paused one continue."""
     async with host.occupy(vmid, "it is starting", caller) as activity:
         changed = await start_guest(host, activity, "was started")
+        host.shutting_down.discard(vmid)
         boot_list.cross_off(host.places, vmid)
         return {"changed": changed}
 
@@ -101,6 +102,7 @@ async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None
                 raise Conflict(f"guest {vmid} is paused", f"run `clusterctl guest stop {vmid}`")
             seconds = parse_machine(vmid, instance.text).startup.down if timeout is None else timeout
             await instance.execute("system_powerdown")
+            host.shutting_down.add(vmid)
             if await _wait_until_off(activity, instance, seconds):
                 await host.announce(activity, "was shut down")
             elif force:
@@ -109,7 +111,7 @@ async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None
             else:
                 hint = f"to switch it off, run `clusterctl guest stop {vmid}`"
                 raise Timeout(f"guest {vmid} is still running after {seconds:g} s", hint)
-        await _stay_stopped(host, activity)
+        await stay_stopped(host, activity)
         return {"changed": instance is not None}
 
 
@@ -132,14 +134,15 @@ async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
             await tree.require_node(host.cluster)
         )["name"]:
             raise Conflict(f"guest {vmid} has just moved to another node", "run the command again")
-        await _stay_stopped(host, activity)
+        await stay_stopped(host, activity)
         return {"changed": instance is not None}
 
 
-async def _stay_stopped(host: Host, activity: Activity) -> None:
+async def stay_stopped(host: Host, activity: Activity) -> None:
     """Prevent automatic starts of a guest that was stopped on purpose, until its next start or the next boot."""
     boot_list.cross_off(host.places, activity.vmid)
     host.instances.pop(activity.vmid, None)
+    host.shutting_down.discard(activity.vmid)
     host.set_trouble(activity.vmid, "run", None)
     path = protection_path(activity.vmid)
     try:

@@ -28,7 +28,7 @@ from guests.service import arrival, boot_list, console, recovery, takeover
 from guests.service.activity import Aborted, Rank
 from guests.service.guarding import start_guard
 from guests.service.host import Host, as_client_error
-from guests.service.power import start_guest
+from guests.service.power import start_guest, stay_stopped
 from guests.service.replication import copy_disks
 from guests.service.usage import Usage
 
@@ -156,9 +156,10 @@ class Supervisor:
         pause: seconds before it can be repeated after a success.
         """
         key, wait = (vmid, subject), self._not_before.get((vmid, subject), 0.0) - time.monotonic()
+        other = self._host.activities.get(vmid)
         if wait > 0:
             self._wake_in(wait)
-        elif vmid not in self._host.activities and key not in self._busy:
+        elif key not in self._busy and (other is None or (other.rank is Rank.BACKGROUND and "copy" not in subject)):
             self._busy.add(key)
             self._host.spawn(self._attempt(vmid, subject, work, pause))
 
@@ -245,7 +246,10 @@ class Supervisor:
         for vmid, protection in view.protections.items():
             if view.owners.get(vmid) != view.me or not protection.node or booting is None or vmid in booting:
                 continue
-            if (instance := host.running(vmid)) is None:
+            if protection.node != view.status["node"]["id"]:
+                text = f"guest {vmid} was moved by hand, so it is not restarted automatically"
+                host.set_trouble(vmid, "run", Trouble("warning", text, f"clusterctl guest start {vmid}"))
+            elif (instance := host.running(vmid)) is None:
                 self._begin(vmid, "run", partial(self._start_again, vmid), pause=1.0)
             elif not 0 < instance.patience <= protection.patience:  # the mark was written by hand
                 self._begin(vmid, "guard", partial(self._guard, vmid))
@@ -256,6 +260,9 @@ class Supervisor:
             await tree.catch_up(host.cluster)
             guest, protection = await tree.find_guest(host.cluster, vmid), await self._read_protection(vmid)
             if not (guest and protection and protection.node == (await tree.require_node(host.cluster))["id"]):
+                return
+            if vmid in host.shutting_down:
+                await stay_stopped(host, activity)
                 return
             starts = self._restarts[vmid] = [
                 then for then in self._restarts.get(vmid, []) if now - then < RESTART_WINDOW

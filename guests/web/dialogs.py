@@ -77,7 +77,7 @@ def _migrate(row: GuestRow, overview: Overview) -> Dialog:
     target = _node_field("NODE", "To", overview, row["node"], _holder(row))
     online = (Field("--online", "Move it while it runs", type="checkbox", value="yes", required=True),) * is_running
     text += f"Its local disks are copied. If anything fails, it stays on {row['node']}."
-    return Dialog("guest migrate", "Move", text, (target, *online, *_ROUTE), "Move", "")
+    return Dialog("guest migrate", "Move", text, (target, *online, *_ROUTE), "Move", "", unlimited=True)
 
 
 def _take(row: GuestRow, overview: Overview) -> Dialog:
@@ -108,13 +108,16 @@ def _protect(row: GuestRow, _: Overview) -> Dialog:
 
 
 def _replicate(row: GuestRow, overview: Overview) -> Dialog:
+    target = _node_field("NODE", "To", overview, row["node"], _holder(row))
+    usable = [choice for choice in target.choices if not choice.problem]
+    absent = {copy["node"] for copy in row["copies"]} - {choice.value for choice in usable}  # its job can be removed
     fields = (
-        _node_field("NODE", "To", overview, row["node"], _holder(row)),
+        replace(target, choices=(*usable, *(Choice(name, name, "does not report") for name in sorted(absent)))),
         Field("--every", "Interval", "Such as 30s, 15m, 2h or 1d. By default 15m."),
         *([Field("--remove", "Instead, remove the job and the copy", type="checkbox")] if row["copies"] else []),
     )
     text = "Another node keeps a copy of its local disks. After the first time, only changed blocks are sent."
-    return Dialog("guest replicate", "Replicate", text, fields, "Apply", "", previews=False)
+    return Dialog("guest replicate", "Replicate", text, fields, "Apply", "", previews=False, unlimited=True)
 
 
 def _destroy(row: GuestRow, overview: Overview) -> Dialog:
@@ -155,7 +158,7 @@ async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
     choices = tuple(Choice(name, name, f"{count} guest{'s' * (count != 1)}") for name, count in counts.items())
     text = "All its guests move to the other nodes, for example before maintenance. Running guests keep running."
     node = Field("NODE", "Node", choices=choices, required=True)
-    return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests")
+    return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests", unlimited=True)
 
 
 _ABOUT_GUEST: dict[str, Describe] = {

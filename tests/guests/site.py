@@ -72,7 +72,7 @@ class Site:
         self._services: dict[int, subprocess.Popen[bytes]] = {}
         self._next = 500
         self._ring = cluster.ring(3)
-        for name in ("shared", "consoles"):
+        for name in ("shared", "consoles", "bin"):
             (self.folder / name).mkdir()
 
     # commands and queries
@@ -244,6 +244,7 @@ class Site:
                 self._services[node] = subprocess.Popen(
                     [sys.executable, "-m", "tests.guests.staged_service", *words],
                     cwd=ROOT,
+                    env={**os.environ, "PATH": f"{self.folder}/bin:{os.environ['PATH']}"},
                     stderr=log,
                     process_group=self._groups[node].pid,
                 )

@@ -53,3 +53,18 @@ def test_a_late_storage_is_waited_for_and_then_reported(site: Site) -> None:
     site.check_runs_only_on(local, 1)
     site.check_runs_only_on(late, 1)
     assert "does not exist" in site.wait_problem(f"guest {missing} did not start after the boot")["text"]
+
+
+def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Site) -> None:
+    """One node of three has returned, and the administrator has lowered the expected votes."""
+    protected, ordinary = site.start_guest(shared=True), site.add_guest(onboot=1)
+    site.run("protect", protected)
+    site.cluster.wait_equal()
+    site.cluster.stop(3)
+    site.cluster.stop(2)
+    site.kill_node(1)
+    site.boot(1)
+    with site.cluster.client(1) as client:
+        eventually("a lower quorum", lambda: client.set_expected(1))
+    site.wait_counting(ordinary)
+    assert "a protected guest cannot start" in site.report(1).troubles[0].text and site.qemus(protected) == []

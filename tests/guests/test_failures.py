@@ -165,6 +165,7 @@ def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None
     eventually("undecided", lambda: site.state(vmid, SOURCE) == site.state(vmid, TARGET) == "undecided")
     counted = site.counts(vmid)
     assert site.run("status", vmid, node=SOURCE)["state"] == "undecided"
+    site.wait_problem("only a majority can decide its migration", node=SOURCE)
     assert "is busy" in site.attempt("start", vmid, node=SOURCE).fails(6)
     assert site.counts(vmid) == counted and site.qemus(vmid) == [SOURCE, TARGET]
     site.repair()

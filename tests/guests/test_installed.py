@@ -125,3 +125,17 @@ def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHo
     host.run("systemctl", "kill", "--signal=STOP", "clusterd-guests-guard")
     wait(lambda: main_pid(host) == "0")
     assert host.run_line("systemctl show --value --property=Result clusterd-guests-fence").stdout == "success\n"
+
+
+def test_a_host_that_has_left_starts_no_guest_and_uninstalling_shuts_them_down(nodes: list[NamespaceHost]) -> None:
+    """The cluster may have taken its guests."""
+    host, _ = owner_first(nodes)
+    host.run_line("echo 'onboot: 1' >> /etc/pve/qemu-server/106.conf")
+    host.run(CTL, "leave", "--force", "--yes")
+    host.run_line("systemctl stop clusterd-guests; rm /run/clusterd-guests/boot; systemctl start clusterd-guests")
+    wait(lambda: "starting no guests" in host.run("journalctl", "-u", "clusterd-guests").stdout)
+    assert main_pid(host) == "0"
+    host.run_line("qm start 106")
+    wait_counting(host)
+    host.run(CTL, "uninstall")
+    assert "qemu-system" not in host.run("ps", "-e").stdout

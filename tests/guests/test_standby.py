@@ -219,3 +219,14 @@ def test_a_job_for_a_node_that_is_gone_is_reported_and_can_be_removed(site: Site
     assert site.run("replicate", vmid, "old", "--remove")["changed"]
     eventually("no problem", lambda: not any("copied" in one.text for one in site.report(1).troubles))
     assert site.read(guest_path("n1", vmid))
+
+
+@seldom
+def test_taking_a_guest_on_a_shared_block_device_warns_that_two_may_run(site: Site) -> None:
+    """A stand-in lists the volume, because this machine may have no LVM."""
+    (lvm := site.folder / "bin/lvm").write_text("#!/bin/sh\necho vm-1-disk-0\n")
+    lvm.chmod(0o755)
+    site.put("storage.cfg", "lvm: san\n\tvgname san\n\tshared 1\n")
+    vmid = site.add_guest(virtio0="san:vm-1-disk-0")
+    isolate(site)
+    assert "two may run and destroy the data" in site.run("take", vmid, "--from", "n1", "--dry-run")["warnings"][1]

@@ -49,7 +49,9 @@ def uninstall(context: CommandContext) -> int:
     target, steps = _target(context), Steps(context)
     before = install.list_installed(target)
     if not target.staging:
-        service.stop(checked_paths(context), for_good=True)
+        paths = checked_paths(context)
+        service.stop_guests(paths)
+        service.stop(paths, for_good=True)
         steps("stopped all services")
     install.uninstall(target, steps)
     changed = _differences(before, install.list_installed(target))

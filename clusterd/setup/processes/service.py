@@ -167,6 +167,13 @@ def stop(place: NodePaths, for_good: bool = False) -> None:
         mount_point.release(MOUNT)
 
 
+def stop_guests(place: NodePaths) -> None:
+    """Shut down this host's virtual machines, if it has any. Their service stops first, or it would restart some."""
+    if uses_systemd(place) and _has_unit("clusterd-guests"):
+        for unit in ("clusterd-guests", "clusterd-guest@*", "clusterd-guests-guard"):
+            systemctl("stop", f"{unit}.service")
+
+
 def _stop(place: NodePaths, for_good: bool) -> None:
     if uses_systemd(place):
         if for_good:

@@ -76,6 +76,7 @@ class Dialog:
     previews:      the command has the option --dry-run, whose output is shown while the form is filled in.
     confirms:      the command asks for confirmation on a terminal. The button replaces this.
     repeatable:    the command has the option --id. If its outcome is unknown, the user can ask again under the same id.
+    unlimited:     the command may run for hours.
     """
 
     command: str
@@ -93,6 +94,7 @@ class Dialog:
     promise: str = ""
     promised: bool = False
     repeatable: bool = False
+    unlimited: bool = False
 
     def filled(self, form: Mapping[str, str], submitted: bool) -> Dialog:
         """Return the dialog with a form's values.

@@ -72,7 +72,13 @@ class ChangePages:
             ident = await cluster.new_operation_id() if dialog.repeatable else ""
             words = dialog.words_without_terminal(dry_run=False, operation_id=ident)
             command = self._commands.start(
-                caller, words, dialog.line, secret=dialog.secret, about=about, repeatable=dialog.repeatable
+                caller,
+                words,
+                dialog.line,
+                secret=dialog.secret,
+                about=about,
+                repeatable=dialog.repeatable,
+                unlimited=dialog.unlimited,
             )
             response = RedirectResponse(f"/commands/{command.id}", 303)
             hide_last(response, status)
