@@ -50,7 +50,8 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
         change.write(PATH, files[PATH], "".join(f"{one} {until}\n" for one, until in sorted(reserved.items())))
         with suppress(Conflict):
             await change.commit(cluster)
-            return vmid
+            if vmid not in await used_numbers(cluster):  # from now on, `create` respects the reservation
+                return vmid
 
 
 async def plan_release(cluster: AsyncClient, vmid: int) -> Change:

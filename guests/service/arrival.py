@@ -223,6 +223,8 @@ class _Reception:
             with suppress(TimeoutError):  # a QEMU that hangs must not delay the checks
                 if await asyncio.wait_for(instance.read_status(), 1.0) != "inmigrate":
                     break
+                if self._source.lost and "status" not in await instance.execute("query-migrate"):
+                    self._check_source()  # no memory has arrived yet
             self._activity.check()
             if self._source.lost:
                 deadline = deadline or loop.time() + channels.SILENCE

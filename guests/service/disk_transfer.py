@@ -70,6 +70,8 @@ async def clean_up(instance: Instance) -> None:
     for fdset in await instance.execute("query-fdsets"):
         if any(one.get("opaque") == TEMPORARY for one in fdset["fds"]):
             await instance.attempt("remove-fd", {"fdset-id": fdset["fdset-id"]})
+    for name in ("memory", "nbd"):  # connections that QEMU has not used yet
+        await instance.attempt("closefd", {"fdname": name})
     await instance.attempt("object-del", {"id": TLS})
 
 

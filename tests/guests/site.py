@@ -71,6 +71,7 @@ class Site:
         self._groups: dict[int, subprocess.Popen[bytes]] = {}
         self._services: dict[int, subprocess.Popen[bytes]] = {}
         self._next = 500
+        self._losses = 0
         self._ring = cluster.ring(3)
         for name in ("shared", "consoles", "bin"):
             (self.folder / name).mkdir()
@@ -141,6 +142,7 @@ class Site:
         *,
         shared: bool = False,
         form: str = "raw",
+        direct: bool = False,
         dirty: int = 0,
         more: bytes = b"",
         **keys: object,
@@ -154,7 +156,8 @@ class Site:
             subprocess.run(["qemu-img", "convert", "-O", form, raw, raw.with_suffix(".qcow2")], check=True)
             raw.unlink()
         disk = f"{'shared' if shared else 'local'}:{vmid}/vm-{vmid}-disk-0.{form}"
-        lines = {"memory": 32, "kvm": 0, "vga": "none", "serial0": "socket", "virtio0": disk, **keys}
+        disk += "" if direct else ",cache=writeback"  # with this and IDE, the guest needs the least CPU
+        lines = {"memory": 32, "kvm": 0, "vga": "none", "serial0": "socket", "ide0": disk, **keys}
         self.put(guest_path(f"n{node}", vmid), format_keys(lines))
         return vmid
 
@@ -265,8 +268,10 @@ class Site:
 
     def remove_guests(self) -> None:
         """Remove all guests and jobs, and check the services' logs."""
-        if self._has_lost_a_node():  # otherwise, the hold-downs of failing nodes would grow to a minute
+        self._losses += self._has_lost_a_node()
+        if self._losses > 1:  # otherwise, the hold-downs of failing nodes would grow to a minute
             self.cluster.kill(*NODES)
+            self._losses = 0
         self.cluster.repair()
         self._ring = self.cluster.ring(3)
         with self.cluster.client(3) as client:

@@ -16,7 +16,7 @@ from typing import Any
 from guests.__main__ import main
 from guests.fencing import timing
 from guests.qemu.launcher import Launcher
-from guests.service import arrival, cold_start, departure, memory_transfer, supervisor
+from guests.service import activity, arrival, cold_start, departure, memory_transfer, supervisor
 from guests.service.copies import Copies
 from guests.service.disk_transfer import Sender
 
@@ -74,5 +74,6 @@ if __name__ == "__main__":
     hold_finish()
     keep_consoles()
     timing.MARGIN, supervisor.TURN, supervisor.WITHOUT_FILE = 1.5, 1.0, 1.5
+    activity._PROGRESS_INTERVAL = 0.1
     memory_transfer.STEP, cold_start.LATE_STORAGE = 0.3, 3.0
     sys.exit(main())

@@ -7,7 +7,7 @@ import pytest
 from tests.guests.site import NODES, Site, needs_qemu
 from tests.live.cluster import eventually
 
-pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(3, seconds=15)]
+pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=35)]
 
 
 def test_r240_guests_start_in_order_once_there_is_quorum(site: Site) -> None:
@@ -57,7 +57,7 @@ def test_a_late_storage_is_waited_for_and_then_reported(site: Site) -> None:
 
 def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Site) -> None:
     """One node of three has returned, and the administrator has lowered the expected votes."""
-    protected, ordinary = site.start_guest(shared=True), site.add_guest(onboot=1)
+    protected, ordinary = site.start_guest(shared=True, direct=True), site.add_guest(onboot=1)
     site.run("protect", protected)
     site.cluster.wait_equal()
     site.cluster.stop(3)

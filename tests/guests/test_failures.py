@@ -1,4 +1,4 @@
-"""Every part of a migration fails at every step (docs/guests.md, "When something fails").
+"""Nodes, networks, disks and quorum fail during a migration (docs/guests.md, "When something fails").
 
 Afterwards at most one copy of the guest runs, on the node that has its file, and no count is missing.
 """
@@ -9,8 +9,6 @@ import asyncio
 import os
 import signal
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -19,77 +17,13 @@ import pytest
 from clusterd.client import AsyncClient
 from guests.cluster import tree
 from guests.config.guest_file import guest_path
-from tests.guests.site import Command, Site, needs_qemu
+from tests.guests.site import Site, needs_qemu
+from tests.guests.steps import SOURCE, TARGET, check_target_is_clean, migrating, start_for
 from tests.guests.wiretap import cut_transfers, needs_root
 from tests.live.cluster import eventually, labs
-from tests.share import share
 
 pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(6, seconds=5)
-SOURCE, TARGET = 1, 2
-HELD_ON = {"switch": SOURCE, "commit": TARGET, "committed": TARGET}
-
-
-@contextmanager
-def migrating(site: Site, vmid: int, step: str) -> Iterator[Command]:
-    """Yield a migration that has reached a step, and stays there during the block.
-
-    disks, memory: they are being copied slowly.
-    switch:        the guest is paused, and the target lacks the last part.
-    commit:        the target has everything.
-    committed:     it has also moved the file, but the guest is still paused.
-    """
-    if step in HELD_ON:
-        with site.holding(HELD_ON[step], step) as reached:
-            moving = site.begin("migrate", vmid, "n2", "--online")
-            reached()
-            yield moving
-        return
-    moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 256, "--max-pause", 0.1)
-    eventually(f"copying the {step}", lambda: site.report(SOURCE).guests[vmid].detail.startswith(step))
-    yield moving
-
-
-def start_for(site: Site, step: str) -> int:
-    if step == "memory":
-        return site.start_guest(shared=True, dirty=128)
-    return site.start_guest(more=os.urandom(4 << 20) if step == "disks" else b"")
-
-
-def check_target_is_clean(site: Site, vmid: int) -> None:
-    record = site.places(TARGET).record(vmid, "arrival")
-    eventually("no leftovers", lambda: not (site.qemu(vmid, TARGET) or site.volumes(vmid, TARGET) or record.exists()))
-
-
-FAULTS = [
-    *(("qemu", TARGET, step, SOURCE) for step in ("disks", "memory", "switch", "commit")),
-    *(("node", TARGET, step, SOURCE) for step in ("memory", "commit")),
-    *(("service", TARGET, step, SOURCE) for step in ("disks", "switch", "commit")),
-    ("service", TARGET, "committed", TARGET),
-    ("qemu", SOURCE, "commit", TARGET),
-    ("node", SOURCE, "commit", TARGET),
-    *(("service", SOURCE, step, SOURCE) for step in ("disks", "memory", "switch")),
-    ("service", SOURCE, "commit", TARGET),
-]
-"""The part that is killed, its node, the step, and the node on which the guest runs afterwards."""
-
-
-@pytest.mark.parametrize(("part", "node", "step", "winner"), share(FAULTS, 8))
-def test_a_kill_loses_no_count(site: Site, part: str, node: int, step: str, winner: int) -> None:
-    vmid = start_for(site, step)
-    with migrating(site, vmid, step) as moving:
-        {"qemu": partial(site.kill_qemu, vmid), "service": site.stop_service, "node": site.kill_node}[part](node)
-    status, answer = moving.wait()
-    if node == TARGET or part == "qemu":  # otherwise, the command has lost its service
-        assert status == (0 if winner == TARGET else 1), answer
-    if part == "node":
-        site.check_runs_only_on(vmid, winner)
-    site.repair()
-    site.check_runs_only_on(vmid, winner)
-    if winner == SOURCE:
-        check_target_is_clean(site, vmid)
-    site.run("migrate", vmid, "n3", "--online")  # nothing is left in its QEMU
-    site.check_runs_only_on(vmid, 3)
+seldom = pytest.mark.turn(12, seconds=5)
 
 
 @seldom
@@ -189,9 +123,7 @@ def test_a_cut_network_aborts_the_migration_while_the_guest_runs(site: Site, ste
 @seldom
 @needs_root
 def test_a_full_disk_on_the_target_aborts_the_migration(site: Site) -> None:
-    vmid = site.add_guest(more=os.urandom(4 << 20))
-    site.put(path := guest_path("n1", vmid), site.read(path).replace(".raw", ".raw,cache=writeback"))
-    site.run("start", vmid)
+    vmid = site.start_guest(more=os.urandom(4 << 20))
     site.images(vmid, TARGET).mkdir(parents=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", site.images(vmid, TARGET)], check=True)
     try:
@@ -202,6 +134,7 @@ def test_a_full_disk_on_the_target_aborts_the_migration(site: Site) -> None:
         subprocess.run(["umount", "--lazy", site.images(vmid, TARGET)], check=True)
 
 
+@seldom
 async def test_a_commit_and_a_take_back_at_the_same_time_have_one_winner(site: Site) -> None:
     vmid, winners = site.add_guest(), set()
     async with AsyncClient(site.cluster.lab.socket(1)) as one, AsyncClient(site.cluster.lab.socket(2)) as two:

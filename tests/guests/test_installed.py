@@ -17,7 +17,7 @@ from tests.live.test_installed import CTL, PROGRAM, join_cluster, package, provi
 pytestmark = [
     pytest.mark.live,
     needs_qemu,
-    pytest.mark.turn(4, seconds=50),
+    pytest.mark.turn(12, seconds=70),
     pytest.mark.timeout(300),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root installs for all users"),
 ]

@@ -16,7 +16,7 @@ from tests.guests.site import Site, needs_qemu
 from tests.live.cluster import ROOT, eventually
 
 pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(6, seconds=2)
+seldom = pytest.mark.turn(12, seconds=2)
 
 
 def test_a_guest_is_created_started_shut_down_and_destroyed(site: Site) -> None:
@@ -156,7 +156,7 @@ def test_a_guest_whose_file_has_gone_is_ended(site: Site) -> None:
             "ide2": "none,media=cdrom",
         },
         {"machine": "pc-i440fx-7.0+pve0", "sockets": 2, "numa": 1, "cpu": "x86-64-v2-AES", "bus": "sata0"},
-        {"ostype": "win10", "smbios1": "base64=1,product=YSxi", "cpu": "host", "bus": "ide1", "serial1": "socket"},
+        {"ostype": "win10", "smbios1": "base64=1,product=YSxi", "cpu": "host", "bus": "virtio1", "serial1": "socket"},
         {"bus": "scsi0", "vmgenid": "8a2c5b9e-1d34-4c57-9f0a-6b7c8d9e0f12", "scsi1": "none,media=cdrom"},
     ],
     ids=lambda keys: keys["bus"],
@@ -164,7 +164,7 @@ def test_a_guest_whose_file_has_gone_is_ended(site: Site) -> None:
 def test_the_hardware_of_proxmox_files_boots_and_migrates(site: Site, keys: dict[str, object]) -> None:
     vmid = site.add_guest(**{key: value for key, value in keys.items() if key != "bus"})
     path = guest_path("n1", vmid)
-    site.put(path, site.read(path).replace("virtio0:", f"{keys['bus']}:").replace(".raw", ".raw,iothread=1"))
+    site.put(path, site.read(path).replace("ide0:", f"{keys['bus']}:").replace(".raw", ".raw,iothread=1"))
     assert site.run("start", vmid)["warnings"] == [f"not applied: iothread of {keys['bus']}"]
     site.wait_counting(vmid)
     site.run("migrate", vmid, "n2", "--online")
@@ -259,7 +259,7 @@ def test_we_stand_back_where_proxmox_manages_the_guests(site: Site) -> None:
 
 @seldom
 def test_a_repeated_command_changes_nothing(site: Site) -> None:
-    vmid = site.add_guest(shared=True)
+    vmid = site.add_guest(shared=True, direct=True)
     for words in (["start"], ["migrate", "n2", "--online"], ["protect"], ["unprotect"], ["shutdown"], ["stop"]):
         site.run(words[0], vmid, *words[1:])
         before = site.cluster.wait_equal()

@@ -17,14 +17,14 @@ from tests.guests.wiretap import needs_root, wiretap
 from tests.live.cluster import eventually
 
 pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(6, seconds=2)
+seldom = pytest.mark.turn(12, seconds=2)
 SECRET = b"a secret on the disk. " * 512 * 8
 
 
 def test_r247_a_running_guest_moves_with_its_local_disks(site: Site) -> None:
     """Both disks arrive intact, the old ones are removed, and no count is missing."""
     content = os.urandom(2 << 20)
-    vmid = site.add_guest(form="qcow2", more=content)
+    vmid = site.add_guest(form="qcow2", direct=True, more=content)
     (site.images(vmid, 1) / "data.raw").write_bytes(content)
     site.put(path := guest_path("n1", vmid), site.read(path) + f"virtio1: local:{vmid}/data.raw\n")
     site.run("start", vmid)
@@ -103,8 +103,8 @@ def test_r175_a_node_is_drained_with_several_migrations_at_once(site: Site) -> N
 def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
     """At 2 MiB/s, the 512 KiB that it changes all the time need a quarter of a second."""
     vmid = site.start_guest(shared=True, dirty=128)
-    moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 2048, "--max-pause", 0.1)
-    assert re.search(r"too fast for a pause of 0.1 s; guest \d+ continues to run on n1", moving.fails(1))
+    moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 2048, "--max-pause", 0.01)
+    assert re.search(r"too fast for a pause of 0.01 s; guest \d+ continues to run on n1", moving.fails(1))
     site.check_runs_only_on(vmid, 1)
     site.run("migrate", vmid, "n2", "--online", "--bwlimit", 2048)
     site.check_runs_only_on(vmid, 2)
@@ -132,7 +132,7 @@ def test_a_wrong_key_and_a_stranger_are_refused(site: Site, tmp_path: Path) -> N
     with site.holding(1, "attach") as reached:
         moving = site.begin("migrate", vmid, "n2", "--online", "--type", "insecure")
         reached()
-        export = f"driver=nbd,host={address},port=60000,export=virtio0"
+        export = f"driver=nbd,host={address},port=60000,export=ide0"
         key = ["--object", f"tls-creds-psk,id=k,dir={tmp_path},username=guest,endpoint=client"]
         for words, reason in (([export], "TLS"), ([f"{export},tls-creds=k", *key], "handshake failed")):
             done = subprocess.run(

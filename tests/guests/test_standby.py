@@ -12,7 +12,7 @@ from tests.guests.site import Site, needs_qemu
 from tests.live.cluster import eventually
 
 pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(6, seconds=5)
+seldom = pytest.mark.turn(12, seconds=5)
 
 
 def lose(site: Site, node: int = 1) -> None:
@@ -34,7 +34,7 @@ def first_count_of_last_start(site: Site, vmid: int) -> int:
 
 @seldom
 def test_a_guest_is_taken_only_from_a_node_that_is_off(site: Site) -> None:
-    shared, local = site.start_guest(shared=True), site.add_guest()
+    shared, local = site.start_guest(shared=True, direct=True), site.add_guest()
     assert "n1 is online" in site.attempt("take", shared, "--from", "n1", "--yes").fails(6)
     lose(site)
     assert f"guest take {shared} --from n1" in site.attempt("start", shared).fails(1)
@@ -50,7 +50,7 @@ def test_a_guest_is_taken_only_from_a_node_that_is_off(site: Site) -> None:
 @seldom
 def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(site: Site) -> None:
     """The command says so. When the node returns, it kills its copy."""
-    vmid = site.start_guest(shared=True)
+    vmid = site.start_guest(shared=True, direct=True)
     isolate(site)
     warnings = site.run("take", vmid, "--from", "n1", "--yes")["warnings"]
     assert "only cut off" in warnings[0] and "QEMU's lock" in warnings[1]
@@ -60,9 +60,10 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
     site.run("start", vmid)
 
 
+@seldom
 def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site) -> None:
     """Its service is dead too, so only the guard acts. An ordinary guest runs on."""
-    vmid, ordinary = site.start_guest(shared=True), site.start_guest(shared=True)
+    vmid, ordinary = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
     site.run("protect", vmid, "--patience", 1)
     site.stop_service(1)
     isolate(site)
@@ -80,7 +81,7 @@ def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site)
 @seldom
 def test_a_short_outage_only_pauses_a_protected_guest(site: Site) -> None:
     """The protection moves with the guest."""
-    vmid = site.start_guest(2, shared=True)
+    vmid = site.start_guest(2, shared=True, direct=True)
     site.run("protect", vmid, "--patience", 30)
     site.run("migrate", vmid, "n1", "--online")
     isolate(site)
@@ -95,7 +96,7 @@ def test_a_short_outage_only_pauses_a_protected_guest(site: Site) -> None:
 
 @seldom
 def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site: Site) -> None:
-    crashing, stopped = site.start_guest(shared=True), site.start_guest(shared=True)
+    crashing, stopped = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
     for vmid in (crashing, stopped):
         site.run("protect", vmid, "--patience", 1)
     site.run("stop", stopped)
@@ -112,12 +113,13 @@ def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site:
 def test_protection_is_refused_with_every_missing_condition(site: Site) -> None:
     vmid = site.add_guest(virtio1="shared:1/more.raw,cache=writeback")
     refusal = site.attempt("protect", vmid).fails(6)
-    assert "virtio1 needs cache=none" in refusal and "virtio0 is neither on a shared storage nor replicated" in refusal
-    vmid = site.add_guest(shared=True)
+    assert "virtio1 needs cache=none" in refusal and "ide0 is neither on a shared storage nor replicated" in refusal
+    vmid = site.add_guest(shared=True, direct=True)
     assert site.run("protect", vmid, "--dry-run")["nodes"] == ["n2", "n3"]
     assert site.run("status", vmid)["patience_s"] is None
 
 
+@seldom
 def test_r176_only_changed_blocks_are_copied_also_after_a_restart(site: Site) -> None:
     content = os.urandom(4 << 20)
     vmid = site.start_guest(form="qcow2", more=content)
@@ -227,6 +229,6 @@ def test_taking_a_guest_on_a_shared_block_device_warns_that_two_may_run(site: Si
     (lvm := site.folder / "bin/lvm").write_text("#!/bin/sh\necho vm-1-disk-0\n")
     lvm.chmod(0o755)
     site.put("storage.cfg", "lvm: san\n\tvgname san\n\tshared 1\n")
-    vmid = site.add_guest(virtio0="san:vm-1-disk-0")
+    vmid = site.add_guest(ide0="san:vm-1-disk-0")
     isolate(site)
     assert "two may run and destroy the data" in site.run("take", vmid, "--from", "n1", "--dry-run")["warnings"][1]

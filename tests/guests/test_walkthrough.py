@@ -15,7 +15,7 @@ from guests.qemu.places import Places
 from tests.guests.site import needs_qemu
 from tests.live.cluster import ROOT, eventually
 
-pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(3, seconds=10)]
+pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=10)]
 
 
 def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path) -> None:

@@ -105,6 +105,8 @@ def test_a_cluster_of_packages(packages: Path, tmp_path: Path) -> None:
                 token = one.run("clusterctl", "join-token").stdout.split()[0]
                 host.run("clusterctl", "add", one.address(), "--token-file", "-", stdin=token)
             wait(lambda: all(map(is_complete, (one, two, three))))
+            assert "qm migrate" in one.run("qm", "help").stdout and one.run("clusterd-guests", "--version").stdout
+            assert "no guests" in one.run("clusterctl", "guest", "list").stdout
             check_upgrade(one, two, three)
             interrupt_upgrade(three, STEPS[0], "2")
         refused = one.run("clusterctl", "restart", "--wait", "1", check=False)
