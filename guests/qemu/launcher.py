@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -231,7 +232,10 @@ def _last_message(log: Path, offset: int) -> str:
     """Return the last error that QEMU has written after `offset`, without its prefix and its echo of an option."""
     with suppress(OSError), log.open("rb") as file:
         file.seek(offset)
-        lines = file.read(65536).decode(errors="replace").splitlines()
+        lines = (text := file.read(65536).decode(errors="replace")).splitlines()
+        if "support requested features" in text:
+            lacking = ", ".join(re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)[:20])
+            return f"cpu: this host's processors lack {lacking or 'some of its features'}"
         errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line] or lines[-1:]
         return errors[-1].rpartition(f"{QEMU}: ")[2].rpartition("}: ")[2][-300:] if errors else ""
     return ""
