@@ -9,7 +9,8 @@ from importlib.metadata import Distribution, distributions
 HEAD = """This is clusterd. Copyright: the authors of clusterd.
 
 It bundles the following Python packages, unchanged, in /usr/lib/clusterd.
-The full text of the Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0.
+The full texts of the Apache License 2.0 and of the GNU licenses are in /usr/share/common-licenses/Apache-2.0,
+/usr/share/common-licenses/LGPL-2 and /usr/share/common-licenses/GPL-2.
 """
 
 
@@ -24,7 +25,8 @@ def describe(package: Distribution) -> str:
     parts = [f"{meta['Name']} {package.version}", f"License: {names[0].splitlines()[0] if names else 'see below'}"]
     for file in texts:
         text = file.read_text(encoding="utf-8")
-        if "Apache License" not in text or "TERMS AND CONDITIONS" not in text:
+        is_common = "TERMS AND CONDITIONS" in text and ("Apache License" in text or "GENERAL PUBLIC LICENSE" in text)
+        if not is_common:
             parts.append(text.strip())
     return "\n\n".join(parts)
 
