@@ -16,6 +16,9 @@ from guests.qemu.volumes import Image
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 _SLOTS = {"vga": 2, "balloon": 3, "scsi": 5, "sata": 7, "agent": 8, "virtio": 10, "net": 18}
+_UNALIGNED = 8
+"""KiB that are added to each block of an emulated guest's memory. If its size is a multiple of 256 KiB, QEMU 7.2 misses
+writes after the first round of a migration, and the target receives old pages."""
 _HYPER_V = ("hv_relaxed", "hv_vapic", "hv_time", "hv_spinlocks=0x1fff")
 
 Arguments = Iterator[tuple[str, str]]
@@ -86,11 +89,12 @@ def _board(machine: Machine) -> Arguments:
         features += [*(_HYPER_V if machine.windows else ()), "enforce"]
     yield "-cpu", ",".join(["max" if model == "host" and not machine.kvm else model, *features])
     yield "-smp", f"sockets={machine.sockets},cores={machine.cores},threads=1"
-    yield "-m", str(machine.memory)
-    for node in range(machine.sockets if machine.numa else 0):
+    nodes, extra = machine.sockets if machine.numa else 0, 0 if machine.kvm else _UNALIGNED
+    yield "-m", f"{(machine.memory << 10) + extra * max(1, nodes)}k"
+    for node in range(nodes):
         share = machine.memory // machine.sockets + (machine.memory % machine.sockets if node == 0 else 0)
         cpus = f"{node * machine.cores}-{(node + 1) * machine.cores - 1}"
-        yield "-object", f"memory-backend-ram,id=ram{node},size={share}M"
+        yield "-object", f"memory-backend-ram,id=ram{node},size={(share << 10) + extra}k"
         yield "-numa", f"node,nodeid={node},cpus={cpus},memdev=ram{node}"
     yield "-rtc", "base=localtime,driftfix=slew" if machine.localtime else "base=utc"
     yield "-boot", "strict=on,reboot-timeout=1000"

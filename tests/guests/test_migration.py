@@ -101,7 +101,10 @@ def test_r175_a_node_is_drained_with_several_migrations_at_once(site: Site) -> N
 
 @seldom
 def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
-    """At 2 MiB/s, the 512 KiB that it changes all the time need a quarter of a second."""
+    """At 2 MiB/s, the 512 KiB that it changes all the time need a quarter of a second.
+
+    It takes several rounds, so it also shows that QEMU misses no change (guests/qemu/command_line.py, _UNALIGNED).
+    """
     vmid = site.start_guest(shared=True, dirty=128)
     moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 2048, "--max-pause", 0.01)
     assert re.search(r"too fast for a pause of 0.01 s; guest \d+ continues to run on n1", moving.fails(1))
