@@ -8,7 +8,7 @@ clusterd.problems   a ProblemSource
 clusterd.pages      a Section (web/sections.py)
 clusterd.metrics    a coroutine function that takes a client and returns metrics (web/metrics/exposition.py)
 
-This module reads the files itself, because importing importlib.metadata would add a third to the time of each command.
+This module reads the files itself, because importing importlib.metadata would slow down the start of every command.
 Source: packaging.python.org/en/latest/specifications/entry-points, "File format".
 """
 

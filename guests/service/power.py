@@ -130,10 +130,10 @@ async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
         if (instance := host.running(vmid)) is not None:
             await instance.quit()
             await host.announce(activity, "was stopped")
-        elif (await tree.require_guest(host.cluster, vmid, linearizable=False)).node != (
-            await tree.require_node(host.cluster)
-        )["name"]:
-            raise Conflict(f"guest {vmid} has just moved to another node", "run the command again")
+        else:
+            guest = await tree.require_guest(host.cluster, vmid, linearizable=False)
+            if guest.node != (await tree.require_node(host.cluster))["name"]:
+                raise Conflict(f"guest {vmid} has just moved to another node", "run the command again")
         await stay_stopped(host, activity)
         return {"changed": instance is not None}
 

@@ -257,7 +257,6 @@ class Supervisor:
     async def _start_again(self, vmid: int) -> None:
         host, now = self._host, time.monotonic()
         async with host.occupy(vmid, "it is starting") as activity:
-            await tree.catch_up(host.cluster)
             guest, protection = await tree.find_guest(host.cluster, vmid), await self._read_protection(vmid)
             if not (guest and protection and protection.node == (await tree.require_node(host.cluster))["id"]):
                 return
