@@ -21,15 +21,13 @@ from typing import Any, Self
 from bench import place as places
 from bench.channel import Channel, Lost
 from bench.place import Loopback, Place, Trouble, Way
-from bench.uninterrupted import uninterrupted
 from clusterd.client import Client, ClientError
 from clusterd.host import kernel
-from clusterd.lab import actions, cuts, files, layout
+from clusterd.lab import files, layout
 from clusterd.lab.layout import Lab
+from tests.harness.processes import ROOT, start_daemon, uninterrupted
 
-ROOT = Path(__file__).resolve().parent.parent
-DIE_WITH_US = ["setpriv", "--pdeathsig", "KILL", "--"]  # from util-linux; it uses exec, so the pid stays the same
-__all__ = ["DIE_WITH_US", "ROOT", "Cluster", "Trouble"]
+__all__ = ["Cluster", "Trouble"]
 
 _PATIENCE = 30.0  # seconds for a cluster to form
 _LOADING = 1.0  # further seconds for each daemon, because all load their code on the same cores
@@ -138,15 +136,8 @@ class Cluster:
 
     def start(self, ident: int) -> None:
         """Start a node that is not running."""
-        command = actions.daemon_command(self.lab, ident)
-        environment = {
-            **os.environ,
-            "PYTHONPATH": self.code_path,
-            "PYTHONSAFEPATH": "1",
-            cuts.ENVIRONMENT: self.lab.cuts_file,
-        }
+        environment = {"PYTHONPATH": self.code_path, "PYTHONSAFEPATH": "1"}
         passed: tuple[int, ...] = ()
-        log = self._log(ident)
         with contextlib.ExitStack() as after:
             if self._measured:
                 ours, theirs = socket.socketpair()
@@ -156,13 +147,13 @@ class Cluster:
                 self.channels[ident] = Channel(ours, ident)
                 passed = (theirs.fileno(),)
                 environment |= {"BENCH_CHANNEL": str(passed[0]), "BENCH_WAKES": f"{self.lab.directory}/wakes"}
-                command[command.index("clusterd", 1)] = "bench.member"
-            self._processes[ident] = subprocess.Popen(
-                [*DIE_WITH_US, *self.place.command(ident), *command],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=environment,
+            self._processes[ident] = start_daemon(
+                self.lab,
+                ident,
+                prefix=self.place.command(ident),
+                module="bench.member" if self._measured else "clusterd",
+                log=self._log(ident),
+                environment=environment,
                 pass_fds=passed,
                 start_new_session=True,  # the benchmark handles Ctrl-C
             )

@@ -27,10 +27,10 @@ from pathlib import Path
 
 import uvloop
 
-from bench.cluster import DIE_WITH_US, ROOT
 from clusterd.client import AsyncClient, Client, ClientError
 from clusterd.control import frames
 from clusterd.control.codes import PROTOCOL
+from tests.harness.processes import DIE_WITH_US, ROOT
 
 _BLOCK, _BLOCKS = 8 << 20, 32
 _SILENT, _SUBSCRIPTIONS = 4, 64

@@ -17,14 +17,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from bench import wires
 from clusterd.client.errors import Failed
 from clusterd.lab import layout
 from clusterd.lab.addresses import reserve_base
 from clusterd.mount import mounting
+from tests.harness import networks
 
 PREFIX = "clusterd-bench"
-MTU = wires.MTU
+MTU = networks.MTU
 
 Way = tuple[int, int, int]
 """From node, to node, link."""
@@ -109,11 +109,11 @@ class Wired(Place):
 
     def __init__(self, ids: Iterable[int], links: int) -> None:
         super().__init__(ids, links)
-        self._wires = wires.Wires(PREFIX, self.ids, links)
+        self._wires = networks.Wires(PREFIX, self.ids, links)
         self._rules: dict[int, str] = {}
 
     def address(self, link: int, node: int) -> str:
-        return wires.address(link, node)
+        return networks.address(link, node)
 
     def command(self, node: int) -> list[str]:
         return self._wires.command(node)
@@ -198,7 +198,7 @@ def make(nodes: int, links: int = 2) -> Place:
 @functools.cache
 def why_not_wired() -> str:
     """Return the reason why nodes cannot have their own networks, or ""."""
-    return wires.why_not(PREFIX)
+    return networks.why_not(PREFIX)
 
 
 def directory(parent: Path) -> Path:
@@ -208,9 +208,9 @@ def directory(parent: Path) -> Path:
 
 def remove_stale(parent: Path) -> None:
     """Remove namespaces, mounts and directories that a killed benchmark left behind."""
-    wires.remove_stale(PREFIX)
+    networks.remove_stale(PREFIX)
     for path in parent.glob(f"{PREFIX}-*"):
-        if wires.left_behind(PREFIX, path.name):
+        if networks.left_behind(PREFIX, path.name):
             for mount in path.glob("mount?"):
                 mounting.unmount_dead(mount)
             shutil.rmtree(path, ignore_errors=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import ssl
 import subprocess
@@ -10,9 +9,10 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from bench.cluster import DIE_WITH_US, Cluster
+from bench.cluster import Cluster
 from bench.place import Trouble
 from clusterd.lab import actions
+from tests.harness.processes import start_process
 
 _PATIENCE = 60.0  # seconds until the first page arrives
 
@@ -23,18 +23,16 @@ def running(cluster: Cluster) -> Iterator[dict[int, int]]:
 
     Raises Trouble.
     """
-    environment = {**os.environ, "PYTHONPATH": cluster.code_path, "PYTHONSAFEPATH": "1"}
+    environment = {"PYTHONPATH": cluster.code_path, "PYTHONSAFEPATH": "1"}
     with ExitStack() as stack:
         pids = {}
         for node in cluster.ids:
             with socket.create_server(("127.0.0.1", 0)) as listening:
                 port = listening.getsockname()[1]
-                process = subprocess.Popen(
-                    [*DIE_WITH_US, *actions.web_command(cluster.lab, node, listening.fileno())],
-                    stdin=subprocess.DEVNULL,
-                    stdout=subprocess.DEVNULL,
-                    stderr=subprocess.DEVNULL,
-                    env=environment,
+                process = start_process(
+                    actions.web_command(cluster.lab, node, listening.fileno()),
+                    subprocess.DEVNULL,
+                    environment,
                     pass_fds=[listening.fileno()],
                     start_new_session=True,
                 )

@@ -117,7 +117,7 @@ def live_paths() -> list[str]:
 def run_pytest(name: str, arguments: list[str]) -> Phase:
     with tempfile.TemporaryDirectory() as folder:
         report = Path(folder) / "report.xml"
-        places = ["tests"] if name == "unit" else live_paths()
+        places = [] if name == "unit" else live_paths()
         command = [sys.executable, "-m", "pytest", *arguments, f"--junitxml={report}", *places]
         code = subprocess.run(command, cwd=ROOT, env=environment_with_bytecode(), check=False).returncode
         phase = Phase(name, code in (0, NOTHING_COLLECTED))

@@ -14,11 +14,11 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.cluster import DIE_WITH_US, ROOT
 from clusterd.mount import mounting
 from clusterd.mount.fuse import replies
 from clusterd.mount.fuse.replies import Attributes, Feature, Opened
 from clusterd.mount.fuse.wire import HEAD
+from tests.harness.processes import DIE_WITH_US, ROOT
 
 SIZE = 1000
 _FOREVER = 86_400.0

@@ -13,10 +13,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from bench.cluster import DIE_WITH_US, ROOT, Cluster
+from bench.cluster import Cluster
 from bench.place import Trouble
-from bench.uninterrupted import uninterrupted
 from clusterd.mount import mounting
+from tests.harness.processes import ROOT, start_process, uninterrupted
 from transport.errors import Refused
 
 _PATIENCE = 60.0  # seconds until files are visible
@@ -71,16 +71,10 @@ class Mounts:
         began = time.monotonic()
         options = ["--mount", str(place), "--socket", self._cluster.lab.socket(ident), "--log-level", "warning"]
         log = place.with_suffix(".log")
-        with log.open("wb") as told:
-            self._processes[ident] = subprocess.Popen(
-                [*DIE_WITH_US, sys.executable, "-m", "clusterd.mount", *options],
-                cwd=ROOT,
-                stdin=subprocess.DEVNULL,
-                stdout=told,
-                stderr=told,
-                env={**os.environ, "PYTHONPATH": self._cluster.code_path, "PYTHONSAFEPATH": "1"},
-                start_new_session=True,
-            )
+        log.unlink(missing_ok=True)
+        command = [sys.executable, "-m", "clusterd.mount", *options]
+        environment = {"PYTHONPATH": self._cluster.code_path, "PYTHONSAFEPATH": "1"}
+        self._processes[ident] = start_process(command, log, environment, cwd=ROOT, start_new_session=True)
         while not self.writable(ident):
             if self._processes[ident].poll() is not None or time.monotonic() - began > _PATIENCE:
                 raise Trouble(

@@ -9,9 +9,9 @@ from array import array
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.cluster import DIE_WITH_US
 from bench.place import Trouble
 from bench.subjects import Times, Verdict, Verdicts
+from tests.harness.processes import DIE_WITH_US
 
 
 @dataclass(frozen=True, slots=True)

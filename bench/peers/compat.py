@@ -9,12 +9,12 @@ import time
 from pathlib import Path
 from typing import Self
 
-from bench.cluster import DIE_WITH_US, Cluster
+from bench.cluster import Cluster
 from bench.peers.agent_ring import AgentRing
 from bench.peers.processes import kill_all
 from bench.place import Place, Trouble
-from bench.uninterrupted import uninterrupted
 from clusterd import __version__
+from tests.harness.processes import DIE_WITH_US, uninterrupted
 
 _PATIENCE = 30.0  # seconds for all agents to join their group
 

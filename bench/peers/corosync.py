@@ -15,12 +15,11 @@ from pathlib import Path
 from typing import Self
 
 from bench import place as places
-from bench.cluster import DIE_WITH_US
 from bench.peers import compiled
 from bench.peers.agent_ring import AgentRing
 from bench.peers.processes import kill_all, last_words
 from bench.place import Place, Trouble, why_not_wired
-from bench.uninterrupted import uninterrupted
+from tests.harness.processes import DIE_WITH_US, uninterrupted
 
 _HEADERS = ("/usr/include/corosync/cpg.h", "/usr/include/corosync/quorum.h")
 _PATIENCE = 60.0  # seconds for a cluster to form: with default timeouts a returning node may need ten

@@ -19,12 +19,11 @@ from typing import Any, Self
 
 from bench import place as places
 from bench import writers
-from bench.cluster import DIE_WITH_US
 from bench.peers.grpc import Connection, put_request
 from bench.peers.processes import kill_all, last_words
 from bench.place import Place, Trouble
-from bench.uninterrupted import uninterrupted
 from clusterd.control import sockets
+from tests.harness.processes import DIE_WITH_US, uninterrupted
 
 _PATIENCE = 30.0  # seconds for a leader
 _SOCKET = "client:1"  # etcd creates a file named by the address's host and port

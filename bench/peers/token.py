@@ -11,13 +11,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench import place as places
-from bench.cluster import DIE_WITH_US
 from bench.contest import Figures
 from bench.peers.compiled import build
 from bench.peers.processes import kill_all
 from bench.place import Place, Trouble
-from bench.uninterrupted import uninterrupted
 from clusterd.host.realtime import RR_PRIORITY
+from tests.harness.processes import DIE_WITH_US, uninterrupted
 
 _COUNT, _WARM_UP = 10_000, 500
 _SELDOM, _SELDOM_COUNT = 20_000_000, 200  # nanoseconds between packets that find all processors asleep

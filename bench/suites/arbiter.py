@@ -1,7 +1,7 @@
 """Measures how long a cluster of two nodes and an arbiter is interrupted when a node or their connection fails.
 
-The nodes are simulated hosts (tests/live/hosts.py), because a node that has lost power sends nothing more, not even the
-kernel's last packets for its connections. The arbiters are corosync-qnetd and clusterd-qnetd.
+The nodes are simulated hosts (tests/harness/hosts.py), because a node that has lost power sends nothing more, not even
+the kernel's last packets for its connections. The arbiters are corosync-qnetd and clusterd-qnetd.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from bench.contest import Figures
 from bench.place import Trouble
 from bench.report import Report
 from bench.summary import OURS
-from tests.live import corosync_peers
-from tests.live.arbitrated import Writer, create_cluster, set_up_arbiter, wait_complete
-from tests.live.corosync_peers import CorosyncCluster, Watcher, start_arbiter, start_qnetd
-from tests.live.hosts import NamespaceHost, hosts
+from tests.harness import corosync_peers
+from tests.harness.arbitrated import Writer, create_cluster, set_up_arbiter, wait_complete
+from tests.harness.corosync_peers import CorosyncCluster, Watcher, start_arbiter, start_qnetd
+from tests.harness.hosts import NamespaceHost, hosts
 
 _LIMIT = 90.0  # seconds
 _LANES = 5  # parallel clusters of corosync

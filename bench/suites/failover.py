@@ -13,14 +13,13 @@ from contextlib import AbstractContextManager, ExitStack
 
 from bench import contest
 from bench.arguments import Options
-from bench.cluster import DIE_WITH_US
 from bench.clusterd import Clusterd
 from bench.contest import Figures
 from bench.place import Trouble
 from bench.report import Report
 from bench.subjects import RINGS, Ring, Verdict, Verdicts
 from bench.summary import OURS
-from bench.uninterrupted import uninterrupted
+from tests.harness.processes import DIE_WITH_US, uninterrupted
 
 FAULTS: dict[str, Callable[[Ring, int], None]] = {
     "killed": lambda ring, node: ring.kill(node),

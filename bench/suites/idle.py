@@ -9,7 +9,7 @@ from typing import NamedTuple
 from bench import contest, idle_floor, web_services
 from bench import place as places
 from bench.arguments import Options
-from bench.cluster import DIE_WITH_US, Cluster
+from bench.cluster import Cluster
 from bench.clusterd import Clusterd
 from bench.contest import Figures
 from bench.mount import mounts
@@ -17,6 +17,7 @@ from bench.report import Report
 from bench.subjects import RINGS
 from bench.summary import OURS
 from bench.usage import Usage
+from tests.harness.processes import DIE_WITH_US
 
 CASE, MOUNT, WEB = "3 nodes", "clusterd-mount", "clusterd-web"
 SAME_TOKEN = "3 nodes, token of 3.65 s"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.guests.site import Site
-from tests.live.cluster import labs
+from tests.harness.cluster import labs
 
 
 @pytest.fixture(scope="module")

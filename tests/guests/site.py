@@ -27,7 +27,9 @@ from guests.config.counter import counter_disk
 from guests.config.guest_file import format_keys, guest_path
 from guests.qemu.places import Places, Process
 from guests.qemu.programs import QEMU
-from tests.live.cluster import ROOT, Cluster, Row, eventually
+from tests.harness.cluster import Cluster, Row
+from tests.harness.processes import ROOT, start_process
+from tests.harness.waiting import wait_until
 
 NODES = (1, 2, 3)
 needs_qemu = pytest.mark.skipif(not (shutil.which(QEMU) and shutil.which("qemu-img")), reason="QEMU is not installed")
@@ -115,7 +117,7 @@ class Site:
             with self.cluster.client(node) as client:
                 return [one for one in full_status(client)["problems"] if text in one["text"]]
 
-        return eventually(f"the problem {text!r}", find)[0]
+        return wait_until(find, f"the problem {text!r}")[0]
 
     def places(self, node: int) -> Places:
         return Places(self.folder / f"n{node}")
@@ -178,12 +180,12 @@ class Site:
             return sum(path.stat().st_size for path in self.folder.glob(f"consoles/{vmid}.*"))
 
         before = size()
-        eventually(f"guest {vmid} counts", lambda: size() > before + 30)
+        wait_until(lambda: size() > before + 30, f"guest {vmid} counts")
 
     def check_runs_only_on(self, vmid: int, node: int) -> None:
         """Check that exactly one copy runs, on the guest's owner, and that no count is missing or repeated."""
-        eventually(f"one QEMU, on node {node}", lambda: self.qemus(vmid) == [node])
-        eventually("running", lambda: self.state(vmid, node) == "running")
+        wait_until(lambda: self.qemus(vmid) == [node], f"one QEMU, on node {node}")
+        wait_until(lambda: self.state(vmid, node) == "running", "running")
         self.wait_counting(vmid)
         assert self.owner(vmid, node) == f"n{node}"
         counts = self.counts(vmid)
@@ -205,7 +207,7 @@ class Site:
         reached.unlink(missing_ok=True)
         hold.touch()
         try:
-            yield lambda: eventually(f"node {node} at {point}", reached.exists)
+            yield lambda: wait_until(reached.exists, f"node {node} at {point}")
         finally:
             hold.unlink()
 
@@ -213,7 +215,7 @@ class Site:
         process = self.qemu(vmid, node)
         assert process is not None
         process.send(signal.SIGKILL)
-        eventually("the end of QEMU", lambda: not process.exists())
+        wait_until(lambda: not process.exists(), "the end of QEMU")
 
     def stop_service(self, node: int, number: int = signal.SIGKILL) -> int:
         service = self._services.pop(node)
@@ -232,7 +234,7 @@ class Site:
         if node in self._services:
             self._services.pop(node).wait()
         for folder in self.places(node).run.glob("*/"):
-            eventually("the end of QEMU", lambda name=folder.name: not self.places(node).process(name))
+            wait_until(lambda name=folder.name: not self.places(node).process(name), "the end of QEMU")
 
     def start_services(self, *nodes: int, wait: bool = True) -> None:
         """Start the services that are not running, and wait until they can be called."""
@@ -243,16 +245,14 @@ class Site:
             with self.cluster.client(node) as client:
                 client.set_value(reports.KEY, b"")
             words = ["--socket", self.cluster.lab.socket(node), "--lab", self.folder / f"n{node}"]
-            with (self.folder / f"n{node}/services.log").open("ab") as log:
-                self._services[node] = subprocess.Popen(
-                    [sys.executable, "-m", "tests.guests.staged_service", *words],
-                    cwd=ROOT,
-                    env={**os.environ, "PATH": f"{self.folder}/bin:{os.environ['PATH']}"},
-                    stderr=log,
-                    process_group=self._groups[node].pid,
-                )
+            self._services[node] = start_process(
+                [sys.executable, "-m", "tests.guests.staged_service", *map(str, words)],
+                self.folder / f"n{node}/services.log",
+                {"PATH": f"{self.folder}/bin:{os.environ['PATH']}"},
+                process_group=self._groups[node].pid,
+            )
         for node in nodes if wait else ():
-            eventually(f"the report of node {node}", lambda node=node: self.report(node))
+            wait_until(lambda node=node: self.report(node), f"the report of node {node}")
 
     def boot(self, *nodes: int) -> None:
         self.cluster.start(*nodes)

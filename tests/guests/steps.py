@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from tests.guests.site import Command, Site
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 
 SOURCE, TARGET = 1, 2
 HELD_ON = {"switch": SOURCE, "commit": TARGET, "committed": TARGET}
@@ -29,7 +29,7 @@ def migrating(site: Site, vmid: int, step: str) -> Iterator[Command]:
             yield moving
         return
     moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 256, "--max-pause", 0.1)
-    eventually(f"copying the {step}", lambda: site.report(SOURCE).guests[vmid].detail.startswith(step))
+    wait_until(lambda: site.report(SOURCE).guests[vmid].detail.startswith(step), f"copying the {step}")
     yield moving
 
 
@@ -41,4 +41,4 @@ def start_for(site: Site, step: str) -> int:
 
 def check_target_is_clean(site: Site, vmid: int) -> None:
     record = site.places(TARGET).record(vmid, "arrival")
-    eventually("no leftovers", lambda: not (site.qemu(vmid, TARGET) or site.volumes(vmid, TARGET) or record.exists()))
+    wait_until(lambda: not (site.qemu(vmid, TARGET) or site.volumes(vmid, TARGET) or record.exists()), "no leftovers")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.guests.site import NODES, Site, needs_qemu
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=35)]
 
@@ -48,7 +48,7 @@ def test_a_late_storage_is_waited_for_and_then_reported(site: Site) -> None:
         site.images(vmid, None).rename(site.folder / f"away-{vmid}")
     site.kill_node(1)
     site.boot(1)
-    eventually("two warnings", lambda: [one.severity for one in site.report(1).troubles] == ["warning"] * 2)
+    wait_until(lambda: [one.severity for one in site.report(1).troubles] == ["warning"] * 2, "two warnings")
     (site.folder / f"away-{late}").rename(site.images(late, None))
     site.check_runs_only_on(local, 1)
     site.check_runs_only_on(late, 1)
@@ -65,6 +65,6 @@ def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Sit
     site.kill_node(1)
     site.boot(1)
     with site.cluster.client(1) as client:
-        eventually("a lower quorum", lambda: client.set_expected(1))
+        wait_until(lambda: client.set_expected(1), "a lower quorum")
     site.wait_counting(ordinary)
     assert "a protected guest cannot start" in site.report(1).troubles[0].text and site.qemus(protected) == []

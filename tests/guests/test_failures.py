@@ -20,7 +20,8 @@ from guests.config.guest_file import guest_path
 from tests.guests.site import Site, needs_qemu
 from tests.guests.steps import SOURCE, TARGET, check_target_is_clean, migrating, start_for
 from tests.guests.wiretap import cut_transfers, needs_root
-from tests.live.cluster import eventually, labs
+from tests.harness.cluster import labs
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.live, needs_qemu]
 seldom = pytest.mark.turn(12, seconds=5)
@@ -96,7 +97,7 @@ def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None
     vmid = site.start_guest()
     with migrating(site, vmid, "commit") as moving:
         site.cluster.cut("all", "all")
-    eventually("undecided", lambda: site.state(vmid, SOURCE) == site.state(vmid, TARGET) == "undecided")
+    wait_until(lambda: site.state(vmid, SOURCE) == site.state(vmid, TARGET) == "undecided", "undecided")
     counted = site.counts(vmid)
     assert site.run("status", vmid, node=SOURCE)["state"] == "undecided"
     site.wait_problem("only a majority can decide its migration", node=SOURCE)
@@ -104,7 +105,7 @@ def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None
     assert site.counts(vmid) == counted and site.qemus(vmid) == [SOURCE, TARGET]
     site.repair()
     moving.fails(5)
-    (winner,) = eventually("one QEMU", lambda: len(found := site.qemus(vmid)) == 1 and found)
+    (winner,) = wait_until(lambda: len(found := site.qemus(vmid)) == 1 and found, "one QEMU")
     site.check_runs_only_on(vmid, winner)
 
 
@@ -178,6 +179,6 @@ async def test_with_two_node_neither_half_decides(tmp_path: Path) -> None:
                 tree.void(one, guest, partial(doubts.append, 1)),
                 tree.decide(two, guest, plan, partial(doubts.append, 2)),
             )
-            await asyncio.to_thread(eventually, "doubts", lambda: doubts.count(1) > 2 and doubts.count(2) > 2)
+            await asyncio.to_thread(wait_until, lambda: doubts.count(1) > 2 and doubts.count(2) > 2, "doubts")
             cluster.heal()
             assert sorted(await both) == [False, True]

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.guests.site import needs_qemu
-from tests.live.hosts import NamespaceHost, hosts, run_parallel, wait
-from tests.live.systemd_host import boot_systemd
-from tests.live.test_installed import CTL, PROGRAM, join_cluster, package, provide_program  # noqa: F401
+from tests.harness.hosts import NamespaceHost, hosts, run_parallel
+from tests.harness.systemd_host import boot_systemd
+from tests.harness.waiting import wait_until
+from tests.live.install.test_installed import CTL, PROGRAM, join_cluster, package, provide_program  # noqa: F401
 
 pytestmark = [
     pytest.mark.live,
@@ -39,7 +40,7 @@ def nodes(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[l
             join_cluster(two, one)
             for host in (one, two):
                 host.run_line("systemctl enable --now clusterd-guests")
-            wait(
+            wait_until(
                 lambda: one.run(CTL, "guest", "create", "106", "--demo", "--net", "vmbr0", check=False).returncode == 0
             )
             one.run_line("qm start 106")
@@ -61,7 +62,7 @@ def counts(host: NamespaceHost) -> str:
 
 def wait_counting(host: NamespaceHost) -> None:
     before = len(counts(host))
-    wait(lambda: len(counts(host)) > before + 30)
+    wait_until(lambda: len(counts(host)) > before + 30)
 
 
 def test_qemu_has_no_root_no_files_and_no_network(nodes: list[NamespaceHost]) -> None:
@@ -92,7 +93,7 @@ def test_r257_the_example_of_the_manual(nodes: list[NamespaceHost]) -> None:
     numbers = list(map(int, (counts(one) + counts(tre)).split()[:-1]))
     assert numbers == list(range(1, len(numbers) + 1))
     mac = one.run_line("qm config 106").stdout.partition("virtio=")[2][:17].lower()
-    wait(lambda: f"{mac} dev tap106i0" in tre.run("bridge", "fdb", "show").stdout)
+    wait_until(lambda: f"{mac} dev tap106i0" in tre.run("bridge", "fdb", "show").stdout)
     assert "tap106i0" not in one.run("ip", "link").stdout and main_pid(one) == "0"
     assert "clusterd-guest" not in one.run("systemctl", "--failed").stdout
     tre.run(CTL, "guest", "replicate", "106", "uno")
@@ -104,14 +105,14 @@ def test_a_restart_touches_no_guest_and_stopping_its_unit_shuts_it_down(nodes: l
     host, _ = owner_first(nodes)
     pid = main_pid(host)
     host.run("systemctl", "restart", "clusterd")
-    wait(lambda: host.run_line("qm status 106", check=False).stdout == "status: running\n")
+    wait_until(lambda: host.run_line("qm status 106", check=False).stdout == "status: running\n")
     assert main_pid(host) == pid
     host.run("systemctl", "stop", UNIT)
-    wait(lambda: "has switched itself off" in host.run(CTL, "guest", "log", "106").stdout)
+    wait_until(lambda: "has switched itself off" in host.run(CTL, "guest", "log", "106").stdout)
     host.run("systemctl", "start", UNIT, check=False)
-    wait(lambda: main_pid(host) == "0")
+    wait_until(lambda: main_pid(host) == "0")
     host.run(CTL, "wait-quorum", "--timeout", "30")
-    wait(lambda: host.run_line("qm start 106", check=False).returncode == 0)
+    wait_until(lambda: host.run_line("qm start 106", check=False).returncode == 0)
 
 
 def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHost]) -> None:
@@ -123,7 +124,7 @@ def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHo
     host.run_line("echo 10 > /run/clusterd-guests/106/patience")
     wait_counting(host)
     host.run("systemctl", "kill", "--signal=STOP", "clusterd-guests-guard")
-    wait(lambda: main_pid(host) == "0")
+    wait_until(lambda: main_pid(host) == "0")
     assert host.run_line("systemctl show --value --property=Result clusterd-guests-fence").stdout == "success\n"
 
 
@@ -133,7 +134,7 @@ def test_a_host_that_has_left_starts_no_guest_and_uninstalling_shuts_them_down(n
     host.run_line("echo 'onboot: 1' >> /etc/pve/qemu-server/106.conf")
     host.run(CTL, "leave", "--force", "--yes")
     host.run_line("systemctl stop clusterd-guests; rm /run/clusterd-guests/boot; systemctl start clusterd-guests")
-    wait(lambda: "starting no guests" in host.run("journalctl", "-u", "clusterd-guests").stdout)
+    wait_until(lambda: "starting no guests" in host.run("journalctl", "-u", "clusterd-guests").stdout)
     assert main_pid(host) == "0"
     host.run_line("qm start 106")
     wait_counting(host)

@@ -13,7 +13,8 @@ import pytest
 from guests.config.counter import counter_disk
 from guests.config.guest_file import guest_path
 from tests.guests.site import Site, needs_qemu
-from tests.live.cluster import ROOT, eventually
+from tests.harness.processes import ROOT
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.live, needs_qemu]
 seldom = pytest.mark.turn(12, seconds=2)
@@ -110,7 +111,7 @@ def test_reset_and_stop(site: Site) -> None:
         file.seek(counter_disk().index(bytes.fromhex("80c230")))
         file.write(bytes.fromhex("b27890"))
     site.run("reset", vmid)
-    eventually("a new boot", lambda: b"xx" in site.places(1).console(vmid).read_bytes())
+    wait_until(lambda: b"xx" in site.places(1).console(vmid).read_bytes(), "a new boot")
     assert site.qemu(vmid, 1) == process
     assert site.run("stop", vmid)["changed"] and site.qemus(vmid) == []
 
@@ -137,9 +138,9 @@ def test_a_guest_whose_file_has_gone_is_ended(site: Site) -> None:
         client.move(guest_path("n1", moved), guest_path("n2", moved))
         client.remove(guest_path("n1", edited))
         client.remove(guest_path("n1", removed))
-        eventually("two warnings", lambda: len(site.report(1).troubles) == 2)
+        wait_until(lambda: len(site.report(1).troubles) == 2, "two warnings")
         client.put(guest_path("n1", edited), text.encode())
-    eventually("their end", lambda: site.qemus(moved) == site.qemus(removed) == [])
+    wait_until(lambda: site.qemus(moved) == site.qemus(removed) == [], "their end")
     site.check_runs_only_on(edited, 1)
 
 
@@ -250,7 +251,7 @@ def test_we_stand_back_where_proxmox_manages_the_guests(site: Site) -> None:
         site.cluster.start(1)
         site.cluster.wait_complete()
         site.start_services(1, wait=False)
-        eventually("the service", lambda: "standing back" in (site.folder / "n1/services.log").read_text())
+        wait_until(lambda: "standing back" in (site.folder / "n1/services.log").read_text(), "the service")
         assert "Proxmox VE runs on n2" in site.attempt("start", vmid).fails(6)
         assert site.qemus(vmid) == []
         client.set_value("kv/version-info", b"")

@@ -14,7 +14,7 @@ import pytest
 from guests.config.guest_file import guest_path
 from tests.guests.site import Site, needs_qemu
 from tests.guests.wiretap import needs_root, wiretap
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.live, needs_qemu]
 seldom = pytest.mark.turn(12, seconds=2)
@@ -89,7 +89,7 @@ def test_r175_a_node_is_drained_with_several_migrations_at_once(site: Site) -> N
     with site.holding(2, "commit") as reached:
         draining = site.begin("drain", "n1", "--to", "n2")
         reached()
-        eventually("two at once", lambda: [site.state(vmid, 2) for vmid in running] == ["arriving"] * 2)
+        wait_until(lambda: [site.state(vmid, 2) for vmid in running] == ["arriving"] * 2, "two at once")
     status, answer = draining.wait()
     assert (status, [row["node"] for row in answer["guests"]]) == (1, ["n2", "n2", "n2", None])
     assert "unused0" in answer["guests"][-1]["error"]["message"]
@@ -117,14 +117,14 @@ def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
 def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
     vmid = site.start_guest(more=os.urandom(8 << 20))
     moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 512)
-    eventually("progress", lambda: (state := site.report(1).guests[vmid]).detail.startswith("disks: ") and state.peer)
+    wait_until(lambda: (state := site.report(1).guests[vmid]).detail.startswith("disks: ") and state.peer, "progress")
     row = site.run("status", vmid)
     assert (row["state"], row["peer"]) == ("moving", "n2")
     assert f"guest {vmid} is busy: it is moving to n2" in site.attempt("migrate", vmid, "n3", "--online").fails(6)
     moving.process.send_signal(signal.SIGINT)
     assert "aborted on request" in moving.fails(1)
     site.check_runs_only_on(vmid, 1)
-    eventually("no leftovers", lambda: site.volumes(vmid, 2) == [])
+    wait_until(lambda: site.volumes(vmid, 2) == [], "no leftovers")
 
 
 @seldom

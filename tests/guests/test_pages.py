@@ -9,8 +9,8 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.guests.site import Site, needs_qemu
+from tests.harness.pages import Pages, accessibility_faults
 from tests.live.conftest import browser  # noqa: F401
-from tests.live.pages import Pages, accessibility_faults
 
 pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=25), pytest.mark.usefixtures("browser")]
 

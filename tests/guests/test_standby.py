@@ -9,7 +9,7 @@ import pytest
 
 from guests.config.guest_file import guest_path
 from tests.guests.site import Site, needs_qemu
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.live, needs_qemu]
 seldom = pytest.mark.turn(12, seconds=5)
@@ -56,7 +56,7 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
     assert "only cut off" in warnings[0] and "QEMU's lock" in warnings[1]
     assert 'Failed to get "write" lock' in site.attempt("start", vmid).fails(1)
     site.cluster.heal()
-    eventually("the end of the old copy", lambda: site.qemus(vmid) == [])
+    wait_until(lambda: site.qemus(vmid) == [], "the end of the old copy")
     site.run("start", vmid)
 
 
@@ -68,10 +68,10 @@ def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site)
     site.stop_service(1)
     isolate(site)
     seen = []
-    eventually("a restart", lambda: seen.append(site.qemus(vmid)) or seen[-1] not in ([1], []))
+    wait_until(lambda: seen.append(site.qemus(vmid)) or seen[-1] not in ([1], []), "a restart")
     assert seen[0] == [1] and [] in seen and len(seen[-1]) == 1
     old = min(site.folder.glob(f"consoles/{vmid}.*")).read_bytes().split(b"\r\n")[-2]
-    eventually("running", lambda: site.state(vmid, seen[-1][0]) == "running")
+    wait_until(lambda: site.state(vmid, seen[-1][0]) == "running", "running")
     assert first_count_of_last_start(site, vmid) - int(old) in (1, 2)
     site.repair()
     assert site.qemus(vmid) == seen[-1]
@@ -85,7 +85,7 @@ def test_a_short_outage_only_pauses_a_protected_guest(site: Site) -> None:
     site.run("protect", vmid, "--patience", 30)
     site.run("migrate", vmid, "n1", "--online")
     isolate(site)
-    eventually("paused", lambda: site.state(vmid, 1) == "paused")
+    wait_until(lambda: site.state(vmid, 1) == "paused", "paused")
     assert "n1 may still run it for" in site.attempt("take", vmid, "--from", "n1", "--yes").fails(6)
     site.repair()
     site.check_runs_only_on(vmid, 1)
@@ -101,11 +101,11 @@ def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site:
         site.run("protect", vmid, "--patience", 1)
     site.run("stop", stopped)
     for _ in range(4):
-        eventually("running", lambda: site.qemu(crashing, 1) and site.state(crashing, 1) == "running")
+        wait_until(lambda: site.qemu(crashing, 1) and site.state(crashing, 1) == "running", "running")
         site.kill_qemu(crashing, 1)
     site.wait_problem("it has ended 3 times")
     lose(site)
-    eventually("a restart elsewhere", lambda: site.qemus(crashing))
+    wait_until(lambda: site.qemus(crashing), "a restart elsewhere")
     assert site.owner(stopped) == "n1" and site.qemus(stopped) == []
 
 
@@ -162,7 +162,7 @@ def test_r084_the_direction_turns_with_a_migration(site: Site) -> None:
     assert (site.volumes(vmid, 1), site.volumes(vmid, 2)) == ([f"{disk}.copy"], [disk])
     assert site.run("replicate", vmid, "n1", "--every", "1s")["bytes"] == 64 << 10
     since = time.time()
-    eventually("a scheduled copy", lambda: site.report(1).copies[vmid] > since)
+    wait_until(lambda: site.report(1).copies[vmid] > since, "a scheduled copy")
     site.check_runs_only_on(vmid, 2)
     site.run("stop", vmid)
     site.run("replicate", vmid, "n1", "--every", "1h")
@@ -184,10 +184,10 @@ def test_a_copy_is_used_only_after_its_age_was_confirmed(site: Site) -> None:
     assert "0 min old" in problem["text"] and site.owner(vmid) == "n1"
     assert "Use the copy that is" in site.attempt("take", vmid, "--from", "n1", "--yes").fails(2)
     assert site.run("take", vmid, "--from", "n1", "--use-copy")["node"] == "n2"
-    eventually("running", lambda: site.state(vmid, 2) == "running")
+    wait_until(lambda: site.state(vmid, 2) == "running", "running")
     assert first_count_of_last_start(site, vmid) == count + 1
     site.repair()
-    eventually("a copy on n1", lambda: vmid in site.report(1).copies)
+    wait_until(lambda: vmid in site.report(1).copies, "a copy on n1")
     assert site.volumes(vmid, 1) == [f"vm-{vmid}-disk-0.raw", f"vm-{vmid}-disk-0.raw.copy"]
 
 
@@ -219,7 +219,7 @@ def test_a_job_for_a_node_that_is_gone_is_reported_and_can_be_removed(site: Site
     site.put("replication.cfg", f"local: {vmid}-0\n\ttarget old\n")
     assert f"replicate {vmid} old --remove" in site.wait_problem(f"guest {vmid} is not copied to old")["fix"]
     assert site.run("replicate", vmid, "old", "--remove")["changed"]
-    eventually("no problem", lambda: not any("copied" in one.text for one in site.report(1).troubles))
+    wait_until(lambda: not any("copied" in one.text for one in site.report(1).troubles), "no problem")
     assert site.read(guest_path("n1", vmid))
 
 

@@ -13,7 +13,8 @@ import pytest
 from clusterd.lab import actions
 from guests.qemu.places import Places
 from tests.guests.site import needs_qemu
-from tests.live.cluster import ROOT, eventually
+from tests.harness.processes import ROOT
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=10)]
 
@@ -39,6 +40,6 @@ def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path)
                 assert b"on n2" in console.stderr.readline()
         counts = list(map(int, console.communicate(timeout=20)[0].split()[1:-1]))
         assert len(counts) > 10 and counts == list(range(counts[0], counts[0] + len(counts)))
-        eventually("the end of the lab's guests", lambda: not qemu.exists())
+        wait_until(lambda: not qemu.exists(), "the end of the lab's guests")
     finally:
         actions.down(name, keep=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterd.client import Failed
-from tests.harness.waiting import NotInTime, becomes_true, wait_until, wait_until_async
+from tests.harness.waiting import DeadlineError, becomes_true, wait_until, wait_until_async
 
 
 def refuse() -> None:
@@ -17,12 +17,12 @@ def test_the_first_true_value_is_returned() -> None:
 
 
 def test_a_failed_wait_names_the_state_and_the_last_value() -> None:
-    with pytest.raises(NotInTime, match=r"not within 0 s: two members; last value: \[\]"):
+    with pytest.raises(DeadlineError, match=r"not within 0 s: two members; last value: \[\]"):
         wait_until(list, "two members", timeout=0)
 
 
 def test_a_wait_without_a_description_names_the_place_of_its_condition() -> None:
-    with pytest.raises(NotInTime, match=r"test_waiting\.py:\d+; last value: Failed"):
+    with pytest.raises(DeadlineError, match=r"test_waiting\.py:\d+; last value: Failed"):
         wait_until(refuse, timeout=0)
 
 

@@ -18,12 +18,12 @@ PATIENCE = 30.0
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.001, 0.05  # seconds between two attempts
 
 
-class NotInTime(AssertionError):
+class DeadlineError(AssertionError):
     """A condition did not become true before its deadline."""
 
 
 def wait_until(condition: Callable[[], Any], what: str = "", timeout: float = PATIENCE) -> Any:
-    """Call `condition` until its result is true, and return the result. Raises NotInTime after `timeout` seconds.
+    """Call `condition` until its result is true, and return the result. Raises DeadlineError after `timeout` seconds.
 
     what: the expected state, for the error message. The default is the place where the condition is defined.
     """
@@ -35,7 +35,7 @@ def wait_until(condition: Callable[[], Any], what: str = "", timeout: float = PA
                 return last
         except ClientError as error:
             last = error
-    raise _not_in_time(condition, what, timeout, last)
+    raise _deadline_error(condition, what, timeout, last)
 
 
 async def wait_until_async(condition: Callable[[], Any], what: str = "", timeout: float = PATIENCE) -> Any:
@@ -50,14 +50,14 @@ async def wait_until_async(condition: Callable[[], Any], what: str = "", timeout
                 return last
         except ClientError as error:
             last = error
-    raise _not_in_time(condition, what, timeout, last)
+    raise _deadline_error(condition, what, timeout, last)
 
 
 def becomes_true(condition: Callable[[], Any], timeout: float) -> bool:
     """Wait as `wait_until` does, but return False instead of raising an error."""
     try:
         wait_until(condition, timeout=timeout)
-    except NotInTime:
+    except DeadlineError:
         return False
     return True
 
@@ -71,7 +71,7 @@ def _pauses(timeout: float) -> Iterator[float]:
     yield 0.0
 
 
-def _not_in_time(condition: Callable[[], Any], what: str, timeout: float, last: object) -> NotInTime:
+def _deadline_error(condition: Callable[[], Any], what: str, timeout: float, last: object) -> DeadlineError:
     code = getattr(condition, "__code__", None)
     place = f"the condition at {code.co_filename}:{code.co_firstlineno}" if code else repr(condition)
-    return NotInTime(f"not within {timeout:g} s: {what or place}; last value: {last!r}")
+    return DeadlineError(f"not within {timeout:g} s: {what or place}; last value: {last!r}")

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 from clusterd.lab import actions
-from tests.live.cluster import Cluster, labs
-from tests.live.units import capabilities_of
+from tests.harness.cluster import Cluster, labs
+from tests.harness.networks import enter_namespace, namespaces
+from tests.harness.units import capabilities_of
 
 if TYPE_CHECKING:  # tests without pages do not load Playwright
     from playwright.sync_api import Browser
 
-    from tests.live.pages import Pages
+    from tests.harness.pages import Pages
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -63,11 +64,13 @@ def browser() -> Iterator[Browser]:
 
     Chromium aborts its requests whenever a network interface appears, and other tests create some.
     """
-    from tests.live.namespaces import inside_namespace
-    from tests.live.pages import chromium
+    from tests.harness.pages import chromium
 
-    with inside_namespace() if os.geteuid() == 0 else nullcontext(), chromium() as running:
-        yield running
+    with ExitStack() as stack:
+        if os.geteuid() == 0:
+            (name,) = stack.enter_context(namespaces(1))
+            stack.enter_context(enter_namespace(name))
+        yield stack.enter_context(chromium())
 
 
 @pytest.fixture(scope="module")
@@ -77,8 +80,8 @@ def site_of_module(browser: Browser, lab_of_module: Callable[..., Cluster]) -> C
 
 @pytest.fixture
 def pages(browser: Browser, site_of_module: Cluster) -> Iterator[Pages]:
-    """Yield the pages of a cluster of three nodes. Fail if the browser's console has any line (tests/live/pages.py)."""
-    from tests.live.pages import Pages
+    """Yield the pages of a cluster of three nodes. Fail if the browser's console has any line."""
+    from tests.harness.pages import Pages
 
     opened = Pages(browser, site_of_module.repair())
     yield opened

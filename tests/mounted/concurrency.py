@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 from tests.mounted.tree import Contents, contents
 
 Places = tuple[Path, Path, Path]
@@ -53,12 +53,12 @@ def wait_for_contents(directory: Path, wanted: Contents, others: bool = False) -
         except FileNotFoundError:  # removed in the meantime
             return {}
 
-    eventually(f"{', '.join(wanted)} in {directory} as written", lambda: found() == wanted)
+    wait_until(lambda: found() == wanted, f"{', '.join(wanted)} in {directory} as written")
 
 
 def wait_for_names(directory: Path, *names: str) -> None:
     """Wait until the directory has exactly these names."""
-    eventually(f"only {names} in {directory}", lambda: {path.name for path in directory.iterdir()} == set(names))
+    wait_until(lambda: {path.name for path in directory.iterdir()} == set(names), f"only {names} in {directory}")
 
 
 def append(path: Path, data: bytes) -> None:

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes, Watchdog, missing_requirement, mounted_cluster
+from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places
-from tests.mounted.mounts import Nodes, Watchdog, missing_requirement, mounted_cluster
 
 SECONDS = 100.0  # time limit of a test; then its mounts are killed
 _numbers = itertools.count()
@@ -44,7 +44,7 @@ def mounts(nodes: Nodes) -> Places:
     name = f"test{next(_numbers)}"
     (nodes[1] / name).mkdir()
     for node in (2, 3):
-        eventually(f"{name} on node {node}", (nodes[node] / name).exists)
+        wait_until((nodes[node] / name).exists, f"{name} on node {node}")
     return nodes[1] / name, nodes[2] / name, nodes[3] / name
 
 

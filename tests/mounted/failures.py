@@ -6,14 +6,14 @@ import random
 import time
 from collections.abc import MutableSequence
 
-from tests.mounted.mounts import Nodes
+from tests.harness.mounts import Nodes
 
 CALM = 2.0  # average seconds between two failures
 AWAY = 1.0  # average seconds until a killed process is restarted
 
 
 class FailureInjector:
-    """Causes failures. Use it only in a thread that outlives the mounts (tests/mounted/mounts.py, Mount)."""
+    """Causes failures. Use it only in a thread that outlives the mounts (tests/harness/mounts.py, Mount)."""
 
     def __init__(self, nodes: Nodes, draw: random.Random) -> None:
         self._nodes, self._draw = nodes, draw

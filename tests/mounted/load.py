@@ -26,13 +26,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes, Watchdog, missing_requirement, mounted_cluster
+from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.call_classifier import CallClassifier
 from tests.mounted.failures import FailureInjector
 from tests.mounted.files import Files
 from tests.mounted.model import DISK, MOUNT, Rules, Tree, WrongAnswer
-from tests.mounted.mounts import Nodes, Watchdog, missing_requirement, mounted_cluster
 from tests.mounted.private_load import PrivateLoad
 from tests.mounted.shared_load import FILES, SharedLoad
 from tests.mounted.versions import Found, Lines, Version, Written, find_violations
@@ -131,7 +131,7 @@ def prepare(directories: Sequence[Path], workers: int) -> list[Written]:
     tree.make(root, {f"own/{number}": tree.DIRECTORY for number in range(1, workers + 1)})
     tree.make(root, {"shared/names": tree.DIRECTORY} | {f"shared/{name}": BEFORE.content(0) for name in FILES})
     for directory in directories:
-        eventually(f"the first files in {directory}", (directory / ROOT / "shared" / FILES[-1]).exists)
+        wait_until((directory / ROOT / "shared" / FILES[-1]).exists, f"the first files in {directory}")
     return [Written(1, name, BEFORE, start, time.monotonic()) for name in FILES]
 
 
@@ -142,7 +142,7 @@ def find_problems(directories: Sequence[Path], before: list[Written], reports: l
     problems += find_violations(written, [found for report in reports for found in report.found])
     roots = [directory / ROOT for directory in directories]
     try:
-        eventually("equal trees", lambda: all(tree.contents(root) == tree.contents(roots[0]) for root in roots[1:]))
+        wait_until(lambda: all(tree.contents(root) == tree.contents(roots[0]) for root in roots[1:]), "equal trees")
     except AssertionError:
         problems += [f"{root} differs from {roots[0]}:\n{_describe_difference(roots[0], root)}" for root in roots[1:]]
     for report in reports:

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places, append, reading_all, wait_for_file
 
 pytestmark = pytest.mark.live
@@ -102,7 +102,7 @@ def test_a_time_set_before_close_is_kept(mounts: Places) -> None:
         os.utime(file.fileno(), (86400, 86400))
     assert (mounts[0] / "file").stat().st_mtime == 86400
     wait_for_file(mounts[1] / "file", b"text")
-    eventually("the time on another node", lambda: (mounts[1] / "file").stat().st_mtime == 86400)
+    wait_until(lambda: (mounts[1] / "file").stat().st_mtime == 86400, "the time on another node")
 
 
 def test_closing_a_copied_descriptor_stores_the_content(mounts: Places) -> None:
@@ -128,7 +128,7 @@ def test_an_open_file_grows_for_its_readers(mounts: Places) -> None:
     with (second / "log").open("rb", buffering=0) as file:
         assert file.read() == b"one\n"
         append(first / "log", b"two\n")
-        eventually("the second line", lambda: file.read() == b"two\n")
+        wait_until(lambda: file.read() == b"two\n", "the second line")
 
 
 def test_the_output_of_several_commands_appears_at_once(mounts: Places) -> None:
@@ -154,6 +154,6 @@ def test_close_reports_an_error_to_any_thread(mounts: Places) -> None:
         subprocess.run(["rmdir", mounts[1] / "d"], capture_output=True, check=False)
         return not (mounts[0] / "d").exists()
 
-    eventually("the directory removed", remove_directory)
+    wait_until(remove_directory, "the directory removed")
     with pytest.raises(FileNotFoundError):
         os.close(file)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.concurrency import (
     Places,
@@ -64,7 +64,7 @@ def test_a_directory_works_as_a_lock(places: Places) -> None:
 
     def count(directory: Path, _: int) -> None:
         for _ in range(10):
-            eventually("the lock", lambda: is_first((directory / "lock").mkdir))
+            wait_until(lambda: is_first((directory / "lock").mkdir), "the lock")
             number = int((directory / "count").read_bytes())
             (directory / "count").write_bytes(b"%d" % (number + 1))
             (directory / "lock").rmdir()
@@ -82,7 +82,7 @@ def test_all_nodes_can_start_the_same_log(places: Places) -> None:
 
         run_on_all(places, append_line)
         log = places[0] / name
-        eventually("all three lines", lambda log=log: sorted(log.read_bytes()) == sorted(b"0\n1\n2\n"))  # type: ignore[misc]
+        wait_until(lambda log=log: sorted(log.read_bytes()) == sorted(b"0\n1\n2\n"), "all three lines")  # type: ignore[misc]
 
 
 @pytest.mark.parametrize("held_open", [False, True], ids=["opened each time", "held open"])
@@ -106,7 +106,7 @@ def test_appended_lines_are_never_lost(places: Places, held_open: bool) -> None:
     run_on_all(places, append_lines)
     for directory in places:
         log = directory / "log"
-        eventually("60 lines", lambda log=log: log.read_bytes().count(b"\n") >= 60)  # type: ignore[misc]
+        wait_until(lambda log=log: log.read_bytes().count(b"\n") >= 60, "60 lines")  # type: ignore[misc]
         found = log.read_bytes().splitlines()
         for number in range(3):
             mine = [line for line in found if line.startswith(b"%d: " % number)]
@@ -165,7 +165,7 @@ def test_an_open_file_can_still_be_read(places: Places, gone: str) -> None:
     with (first / "file").open("rb", buffering=0) as file:
         if gone.startswith("removed"):
             (other / "file").unlink()
-            eventually("no file at the first node", lambda: not (first / "file").exists())
+            wait_until(lambda: not (first / "file").exists(), "no file at the first node")
         else:
             (other / "new").rename(other / "file")
             wait_for_file(first / "file", b"new")
@@ -181,14 +181,14 @@ def test_an_open_directory_can_still_be_queried(mounts: Places, user: str) -> No
     """Programs of every user can query a directory that they have open after another node has removed it."""
     first, second, _ = mounts
     (first / "directory").mkdir()
-    eventually("the directory on the other node", (second / "directory").exists)
+    wait_until((second / "directory").exists, "the directory on the other node")
     script = "cd directory && echo ready && read -r removed && stat --format=%F . && stat --format=%F - <&3"
     command = ["setpriv", f"--reuid={user}", "--clear-groups", "sh", "-c", f"exec 3<directory; {script}"]
     with subprocess.Popen(command, cwd=second, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None and process.stdout is not None
         assert process.stdout.readline() == "ready\n"
         (first / "directory").rmdir()
-        eventually("no directory on the other node", lambda: not (second / "directory").exists())
+        wait_until(lambda: not (second / "directory").exists(), "no directory on the other node")
         process.stdin.write("removed\n")
         process.stdin.close()
         assert process.stdout.read() == "directory\ndirectory\n"
@@ -242,6 +242,6 @@ def test_writes_follow_a_renamed_file(mounts: Places) -> None:
     with (first / "old").open("ab", buffering=0) as file:
         file.write(b"two\n")
         (second / "old").rename(second / "new")
-        eventually("the new name", (first / "new").exists)
+        wait_until((first / "new").exists, "the new name")
     wait_for_file(second / "new", b"one\ntwo\n")
     wait_for_names(first, "new")

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.cluster import eventually
-from tests.mounted.mounts import Nodes
+from tests.harness.mounts import Nodes
+from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.live
 EDIT = "sed -i 's/config_version: .*/config_version: {}/' {}"
@@ -44,7 +44,7 @@ def test_a_saved_version_becomes_active(way: str, nodes: Nodes, tmp_path: Path) 
     following = version((nodes[2] / "corosync.conf").read_text()) + 1
     done = bash(way.format(following), nodes[2], tmp_path)
     assert done.returncode == 0, done.stderr
-    eventually("the next version everywhere", lambda: versions(nodes) == {following})
+    wait_until(lambda: versions(nodes) == {following}, "the next version everywhere")
     assert not list(nodes[2].glob("corosync.conf.*"))
 
 
@@ -76,6 +76,6 @@ def test_links_follow_a_renamed_node(old: str, new: str, nodes: Nodes) -> None:
     (root / "lxc/file").write_bytes(b"text")
     status, _, error = nodes.cluster.ctl(1, "rename", "--node", old, new)
     assert status == 0, error
-    eventually("the new target", lambda: str((root / "local").readlink()) == f"nodes/{new}")
+    wait_until(lambda: str((root / "local").readlink()) == f"nodes/{new}", "the new target")
     assert (root / "local").lstat().st_size == len(f"nodes/{new}")
     assert (root / "lxc/file").read_bytes() == b"text"

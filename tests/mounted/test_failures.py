@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes
+from tests.harness.waiting import wait_until
 from tests.mounted.calls import Call, outcome, space, write_all
 from tests.mounted.concurrency import wait_for_file
-from tests.mounted.mounts import Nodes
 
 pytestmark = [pytest.mark.live, pytest.mark.alone]
 MIB = 1 << 20
@@ -48,7 +48,7 @@ def test_a_mount_survives_a_restart_of_its_daemon(nodes: Nodes) -> None:
     assert (nodes[1] / "kept").read_bytes() == b"kept"
     (nodes[2] / "new").write_bytes(b"new")
     nodes.cluster.start(1)
-    eventually("a mount that may be written", nodes.mounts[1].is_writable)
+    wait_until(nodes.mounts[1].is_writable, "a mount that may be written")
     wait_for_file(nodes[1] / "new", b"new")
     (nodes[1] / "kept").write_bytes(b"changed")
     assert nodes.mounts[1].pid == pid and nodes.mounts[1].is_running()

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes
+from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.calls import outcome
 from tests.mounted.concurrency import is_first, run_on_all, wait_for_file
-from tests.mounted.mounts import Nodes
 
 pytestmark = pytest.mark.live
 HERE, THERE, LXC = "nodes/n1/qemu-server", "nodes/n2/qemu-server", "nodes/n1/lxc"
@@ -86,7 +86,7 @@ def test_only_one_node_creates_a_guest(nodes: Nodes) -> None:
     for node in (1, 2, 3):
         tree.make(nodes[1], {f"nodes/n{node}/qemu-server": None})
     for node in (2, 3):
-        eventually("the directories", (nodes[node] / "nodes/n3/qemu-server").exists)
+        wait_until((nodes[node] / "nodes/n3/qemu-server").exists, "the directories")
     for number in itertools.islice(_numbers, 10):
 
         def create(root: Path, node: int, number: int = number) -> bool:
@@ -105,13 +105,13 @@ def test_a_moving_guest_is_always_on_one_node(nodes: Nodes) -> None:
     def current_node() -> str:
         return str(json.loads((nodes[3] / ".vmlist").read_bytes())["ids"][str(number)]["node"])
 
-    eventually("the guest in .vmlist", lambda: str(number) in (nodes[3] / ".vmlist").read_text())
+    wait_until(lambda: str(number) in (nodes[3] / ".vmlist").read_text(), "the guest in .vmlist")
     for _ in range(10):
         (root / HERE / f"{number}.conf").rename(root / THERE / f"{number}.conf")
         assert current_node() in ("n1", "n2")
         (root / THERE / f"{number}.conf").rename(root / HERE / f"{number}.conf")
         assert current_node() in ("n1", "n2")
-    eventually("back at n1", lambda: current_node() == "n1")
+    wait_until(lambda: current_node() == "n1", "back at n1")
 
 
 def test_a_used_guest_number_is_refused_when_the_file_is_opened(nodes: Nodes) -> None:

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.mounts import Nodes
 from tests.mounted.call_classifier import CallClassifier
 from tests.mounted.faulty_files import FAULTY, FaultyFiles, LosesAnswers, RefusesAndDoes
 from tests.mounted.files import Files
 from tests.mounted.load import Worker, find_problems, prepare, run, run_with_failures
 from tests.mounted.model import DISK, WrongAnswer
-from tests.mounted.mounts import Nodes
 
 
 def run_alternately(directory: Path, files: type[Files], steps: int = 400, troubled: bool = False) -> list[str]:

@@ -7,9 +7,9 @@ import os
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes
+from tests.harness.waiting import wait_until
 from tests.mounted.calls import outcome
-from tests.mounted.mounts import Nodes
 
 pytestmark = [pytest.mark.live, pytest.mark.alone]
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.live, pytest.mark.alone]
 def locks(nodes: Nodes) -> Nodes:
     (nodes[1] / "priv/lock").mkdir(parents=True, exist_ok=True)
     for node in (2, 3):
-        eventually(f"priv/lock on node {node}", (nodes[node] / "priv/lock").is_dir)
+        wait_until((nodes[node] / "priv/lock").is_dir, f"priv/lock on node {node}")
     return nodes
 
 
@@ -26,13 +26,13 @@ def test_only_its_owner_can_release_a_lock(locks: Nodes) -> None:
     """Another node can neither take, renew nor release a lock. With pmxcfs, any node can release it."""
     lock = [locks[node] / "priv/lock/file-user_cfg" for node in (1, 2)]
     lock[0].mkdir()
-    eventually("the lock on node 2", lock[1].is_dir)
+    wait_until(lock[1].is_dir, "the lock on node 2")
     assert outcome(lambda path: path.mkdir(), lock[1]) == "EEXIST"
     assert outcome(os.utime, lock[1]) == "EACCES"
     assert outcome(lambda path: path.rmdir(), lock[1]) == "EACCES"
     os.utime(lock[0])
     lock[0].rmdir()
-    eventually("no lock on node 2", lambda: not lock[1].exists())
+    wait_until(lambda: not lock[1].exists(), "no lock on node 2")
 
 
 def test_a_request_to_release_an_expired_lock_keeps_a_valid_one(locks: Nodes) -> None:
@@ -54,17 +54,17 @@ def test_a_lock_released_without_quorum_is_free_once_quorum_returns(locks: Nodes
         lock.rmdir()
     assert refused.value.errno == errno.EROFS
     locks.repair()
-    eventually("the lock is free", lambda: not (locks[2] / "priv/lock/stuck").exists())
+    wait_until(lambda: not (locks[2] / "priv/lock/stuck").exists(), "the lock is free")
 
 
 @pytest.mark.turn(2)
 def test_another_nodes_lock_cannot_be_released_without_quorum(locks: Nodes) -> None:
     """An attempt to release another node's lock without quorum never takes effect."""
     (locks[2] / "priv/lock/theirs").mkdir()
-    eventually("the lock on node 1", (locks[1] / "priv/lock/theirs").is_dir)
+    wait_until((locks[1] / "priv/lock/theirs").is_dir, "the lock on node 1")
     locks.kill_others(1)
     assert outcome(lambda path: path.rmdir(), locks[1] / "priv/lock/theirs") == "EROFS"
     locks.repair()
     (locks[1] / "after").write_bytes(b"x")
-    eventually("what came after", (locks[2] / "after").exists)
+    wait_until((locks[2] / "after").exists, "what came after")
     (locks[2] / "priv/lock/theirs").rmdir()

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes, Watchdog
+from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.calls import outcome
 from tests.mounted.concurrency import wait_for_contents
-from tests.mounted.mounts import Nodes, Watchdog
 from tests.mounted.row_checks import check_row, describe_outcome, expected_contents
 from tests.mounted.table import ORDINARY, ROOT, ROOT_FILES, ROW_FILES, STATES, Row
 
@@ -51,7 +51,7 @@ def test_a_call_at_the_root(row: Row, state: str, watched: Nodes) -> None:
     """A call on a link, a special file or a private directory has the specified outcome and changes nothing."""
     root = watched[1]
     if state == "primary":  # it is empty for some seconds after a start
-        eventually("this host's figures", (root / ".rrd").read_bytes)
+        wait_until((root / ".rrd").read_bytes, "this host's figures")
     before = {name: (root / name).read_bytes() for name in ("open.cfg", "priv/key", "nodes/n1/priv/key")}
     names = sorted(path.name for path in root.iterdir())
     assert not (wrong := describe_outcome(row, row.outcomes[STATES.index(state)], outcome(row.call, root), state)), (

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from clusterd.client import Client
+from tests.harness.mounts import Nodes
 from tests.mounted.concurrency import Places, run_on_all, wait_for_file
-from tests.mounted.mounts import Nodes
 
 pytestmark = pytest.mark.live
 

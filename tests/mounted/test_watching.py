@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from clusterd.client import Client
-from tests.live.cluster import eventually
+from tests.harness.mounts import Nodes
+from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places, wait_for_file
-from tests.mounted.mounts import Nodes
 
 pytestmark = pytest.mark.live
 IN_CLOSE_WRITE, IN_MOVED_TO, IN_CREATE, IN_DELETE = 0x8, 0x80, 0x100, 0x200
@@ -67,4 +67,4 @@ def test_members_are_marked_as_stale_without_a_daemon(nodes: Nodes) -> None:
     nodes.kill_daemon(1)
     assert b'"stale": 1' in (nodes[1] / ".members").read_bytes()
     nodes.repair()
-    eventually("fresh again", lambda: b'"stale"' not in (nodes[1] / ".members").read_bytes())
+    wait_until(lambda: b'"stale"' not in (nodes[1] / ".members").read_bytes(), "fresh again")

@@ -1,29 +1,14 @@
-"""Provides the test's clock, a function that waits for a condition, and a detector for stalls of the machine."""
+"""Provides the test's clock and a detector for stalls of the machine."""
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
-from collections.abc import Callable
-
-from clusterd.client import ClientError
 
 
 def clock() -> float:
     """Return the seconds of CLOCK_BOOTTIME, which the daemons of a run use for their leases too."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
-def wait_until(deadline: float, done: Callable[[], object]) -> bool:
-    """Wait until `done()` is true. Return False at the deadline (clock()). A ClientError counts as false."""
-    while True:
-        with contextlib.suppress(ClientError):
-            if done():
-                return True
-        if clock() >= deadline:
-            return False
-        time.sleep(0.05)
 
 
 class StallDetector(threading.Thread):

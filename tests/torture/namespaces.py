@@ -1,8 +1,7 @@
 """Gives each daemon its own disk and network namespace, with one switch per link between them. Needs root.
 
 nft rules drop incoming packets or limit their rate; the state directory is a small tmpfs. All names contain the id of
-this process, so that the next run can remove what a killed run left behind. The networks are created by the benchmark's
-code (bench/wires.py).
+this process, so that the next run can remove what a killed run left behind.
 """
 
 from __future__ import annotations
@@ -14,15 +13,15 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
-from bench import wires
-from bench.wires import Wires, address
 from clusterd.lab.layout import Lab
+from tests.harness import networks
+from tests.harness.networks import Wires, address
 from tests.torture.plan import KINDS, Step
 from tests.torture.testbed import Testbed
 
 PREFIX = "clusterd-torture"
 DISK = "192m"  # enough for the quarantined data of an hour
-TOOLS = wires.TOOLS | {"mount": "mount", "umount": "mount"}
+TOOLS = networks.TOOLS | {"mount": "mount", "umount": "mount"}
 
 
 class NamespaceTestbed(Testbed):
@@ -116,16 +115,16 @@ class _NamespaceLab(Lab):
 
 def remove_stale() -> None:
     """Remove namespaces and disks of killed runs. Their names contain the id of a process that no longer exists."""
-    wires.remove_stale(PREFIX)
+    networks.remove_stale(PREFIX)
     for line in Path("/proc/mounts").read_text().splitlines():
         mount = line.split()[1]
-        if mount.startswith(f"/var/tmp/{PREFIX}-") and wires.left_behind(PREFIX, mount.split("/")[3]):
+        if mount.startswith(f"/var/tmp/{PREFIX}-") and networks.left_behind(PREFIX, mount.split("/")[3]):
             subprocess.run(["umount", "-l", mount], check=False, capture_output=True)
 
 
 def why_no_namespaces() -> str:
     """Return the reason why the nodes cannot have networks of their own, "" if they can."""
-    return wires.why_not(PREFIX, TOOLS)
+    return networks.why_not(PREFIX, TOOLS)
 
 
 def create_testbed(directory: Path, nodes: int, links: int, settings: list[str], reason: str) -> Testbed:

@@ -11,12 +11,13 @@ from random import Random
 from typing import Any
 
 from clusterd.client import ClientError
+from tests.harness.waiting import becomes_true
 from tests.sim.checkers import liveness
 from tests.sim.history import ACKED, Call, Violation
 from tests.torture import checks
 from tests.torture.checks import HistoryChecker, Round
 from tests.torture.clients import PATIENT, Writer
-from tests.torture.clock import StallDetector, clock, wait_until
+from tests.torture.clock import StallDetector, clock
 from tests.torture.faults import Broken, Faults
 from tests.torture.logs import Logs, NewRecords
 from tests.torture.observers import StatusPoller, Watcher, parse_ring
@@ -146,7 +147,7 @@ class Torture:
                 return False
             return True
 
-        well = wait_until(started + RECOVERY, all_well)
+        well = becomes_true(all_well, started + RECOVERY - clock())
         if not well:
             silent = [node for node in self.testbed.ids if node not in statuses]
             if silent:
@@ -183,7 +184,7 @@ class Torture:
                     last[:] = [error]
             return False
 
-        if not wait_until(clock() + RECOVERY, tried):
+        if not becomes_true(tried, RECOVERY):
             raise Broken(f"{what}: failed for {RECOVERY:g} s after the repair: {last[0].message}")
 
     def _make(self, folder: str, node: int) -> None:
@@ -282,7 +283,7 @@ class Torture:
                 problem[:] = [str(error)]
             return bool(read)
 
-        if not wait_until(clock() + RECOVERY, alike):
+        if not becomes_true(alike, RECOVERY):
             raise Violation(clock(), "S1", f"the logs were not equal within {RECOVERY:g} s: {problem[0]}")
         return read[0]
 
@@ -293,7 +294,7 @@ class Torture:
     def _all_changes(self, watcher: Watcher) -> list[Any]:
         """Wait until a watcher has received all changes to the tree, and return them."""
         wanted = self._disks.state.revision
-        if not wait_until(clock() + RECOVERY, lambda: watcher.known >= wanted or watcher.problem):
+        if not becomes_true(lambda: watcher.known >= wanted or watcher.problem, RECOVERY):
             raise Violation(
                 clock(), "watch", f"{watcher.name} received only {watcher.known} of {wanted} revisions after the repair"
             )

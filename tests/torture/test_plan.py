@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
-from tests.live.test_torture import SECONDS, SEED
 from tests.torture.plan import KINDS, TAKES_AWAY, Planner, Step, count
 from tests.torture.run import ROUND
+from tests.torture.test_run import SECONDS, SEED
 
 
 def rounds(seed: int, number: int, kinds: frozenset[str] = frozenset(KINDS)) -> list[list[Step]]:

@@ -10,8 +10,6 @@ dies.
 from __future__ import annotations
 
 import contextlib
-import ctypes
-import os
 import resource
 import signal
 import subprocess
@@ -19,19 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from clusterd.client import Client, ClientError
-from clusterd.lab import actions, addresses, cuts, files, layout
+from clusterd.lab import addresses, files, layout
 from clusterd.lab.layout import Lab
+from tests.harness.processes import start_daemon
 from tests.torture.plan import KINDS, SHAPING, Step, Way
-
-ROOT = Path(__file__).resolve().parents[2]
-_PR_SET_PDEATHSIG = 1
-_LIBC = ctypes.CDLL(None, use_errno=True)
-
-
-def die_with_parent() -> None:
-    """Let the kernel kill this process when its parent dies. Call this in the child process before it becomes a
-    daemon."""
-    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 class Testbed:
@@ -74,20 +63,9 @@ class Testbed:
 
     def start(self, node: int) -> None:
         """Start a daemon that is not running. It may take a moment to answer."""
-        path = os.pathsep.join([str(ROOT), *filter(None, [os.environ.get("PYTHONPATH")])])
-        environment = {**os.environ, "PYTHONPATH": path, cuts.ENVIRONMENT: self.lab.cuts_file}
-        command = [*self._wrap(node), *actions.daemon_command(self.lab, node)]
-        with Path(self.lab.log(node)).open("ab") as log:
-            self._log_began[node] = log.seek(0, os.SEEK_END)
-            self.processes[node] = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=environment,
-                cwd=self.directory,
-                preexec_fn=die_with_parent,
-            )
+        log = Path(self.lab.log(node))
+        self._log_began[node] = log.stat().st_size if log.exists() else 0
+        self.processes[node] = start_daemon(self.lab, node, prefix=self._wrap(node), cwd=self.directory)
         if node in self._full:
             self.fill(node)
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from tests.live.hosts import run_parallel, wait
+from tests.harness.hosts import run_parallel
+from tests.harness.waiting import wait_until
 from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines
 
 
@@ -19,7 +20,7 @@ def run_on_both(one: Machine, two: Machine, line: str) -> list[str]:
 
 def wait_for(machine: Machine, line: str) -> None:
     """Repeat a command line until it succeeds."""
-    wait(lambda: machine.attempt(f"sleep 1; {line}")[0] == 0, TIMEOUT)
+    wait_until(lambda: machine.attempt(f"sleep 1; {line}")[0] == 0, timeout=TIMEOUT)
     machine.run(line)
 
 

@@ -21,9 +21,10 @@ from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
-from tests.live.arbitrated import create_cluster
-from tests.live.cluster import ROOT
-from tests.live.hosts import hosts, run_parallel, wait
+from tests.harness.arbitrated import create_cluster
+from tests.harness.hosts import hosts, run_parallel
+from tests.harness.processes import ROOT
+from tests.harness.waiting import wait_until
 
 PACKAGES = (
     "linux-image-amd64,systemd,systemd-sysv,udev,dbus,iproute2,procps,python3,python3-cryptography,fuse3,"
@@ -127,7 +128,7 @@ remote.type=unix,remote.path=n{3 - self.number}.cable"""
         rate = _tsc_rate() * (1 if self.watchdog else SLOWDOWN)
         kernel = f"{_KERNEL_OPTIONS} tsc_early_khz={rate} systemd.hostname={self.name}"
         self.process = subprocess.Popen([*line.split(), "-append", kernel], cwd=self.place)
-        wait(lambda: b"accepting commands" in console.read_bytes(), TIMEOUT)
+        wait_until(lambda: b"accepting commands" in console.read_bytes(), timeout=TIMEOUT)
         self.run(f"ip address add {self.address}/24 dev eth0 && ip link set eth0 up")
 
     def power_off(self) -> None:

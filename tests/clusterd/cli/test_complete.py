@@ -16,7 +16,7 @@ from clusterd.cli.main import main
 from clusterd.client import Client
 from clusterd.lab import layout
 from tests.clusterd.conftest import ServedNode
-from tests.live.cluster import ROOT
+from tests.harness.processes import ROOT
 
 
 @pytest.fixture

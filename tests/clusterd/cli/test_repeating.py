@@ -1,6 +1,6 @@
 """Tests that repeating a command is safe: if the requested state is already present, it reports that and exits 0.
 
-Each command of the table must be listed here. tests/live/test_repeating.py runs CHANGES on real hosts.
+Each command of the table must be listed here. tests/live/joining/test_repeating.py runs CHANGES on real hosts.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.grammar import COMMANDS, SECRET_OPTIONS
 from clusterd.cli.steps import Steps, is_interactive, read_secret
 from clusterd.client import UsageError
-from tests.live.cluster import ROOT
+from tests.harness.processes import ROOT
 
 SHOWN = """
 from clusterd.cli import main

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -16,6 +15,7 @@ import pytest
 from clusterd.client import Client
 from tests.clusterd.cli.conftest import Ctl, shaped
 from tests.clusterd.conftest import ServedNode
+from tests.harness.waiting import wait_until
 
 
 class Stream:
@@ -65,10 +65,7 @@ def test_fs_watch_and_events_print_one_object_per_line(node: ServedNode):
         change = watch.line()
         shaped("fs_watch", change)
         assert change["op"] == expected
-    deadline = time.monotonic() + 10
-    while not node.run_in_loop(lambda: len(node.backend.event_watchers)):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    wait_until(lambda: node.run_in_loop(lambda: len(node.backend.event_watchers)))
     node.run_in_loop(lambda: node.backend.happen("node 2 left"))
     event = events.line()
     shaped("events", event)
@@ -136,9 +133,7 @@ def test_interrupted_write_reports_its_id(node: ServedNode):
         text=True,
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # shells ignore it in background jobs
     )
-    while not node.backend.calls:
-        assert write.poll() is None
-        time.sleep(0.01)
+    wait_until(lambda: node.backend.calls)
     write.send_signal(signal.SIGINT)
     _, said = write.communicate(timeout=20)
     assert write.returncode == 130

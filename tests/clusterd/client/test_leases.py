@@ -11,7 +11,7 @@ import pytest
 
 from clusterd.client import AsyncClient, Client, Conflict, NoQuorum, NotFound, Timeout
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.control.server.test_server import until
+from tests.harness.waiting import wait_until
 
 
 def test_it_is_held_in_the_block_and_free_after_it(node: ServedNode):
@@ -48,7 +48,7 @@ def test_next_in_the_queue_gets_the_lease(node: ServedNode):
 
         thread = threading.Thread(target=wait)
         thread.start()
-        until(lambda: len(node.backend.leased["a"]) == 2)
+        wait_until(lambda: len(node.backend.leased["a"]) == 2)
         assert not got.is_set()
         assert first._connection is not None
         first._connection.close()

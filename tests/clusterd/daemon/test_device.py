@@ -23,6 +23,7 @@ from quorum.device.options import DeviceOptions, HeuristicsOptions
 from quorum.device.wire import Kind
 from tests.clusterd.daemon.priority import ORDINARY, realtime_priority
 from tests.clusterd.daemon.tls_arbiter import Authority, TlsArbiter
+from tests.harness.waiting import wait_until_async
 from tests.quorum.device.client_world import RING, stores_of
 from transport.core import SilentLog
 
@@ -59,14 +60,15 @@ class Shell:
 
     async def until(self, condition: Callable[[], bool], seconds: float = 5.0) -> None:
         """Run the timers until `condition` is true."""
-        end = self._loop.time() + seconds
-        while not condition():
-            assert self._loop.time() < end, self.client.status()
+
+        def step() -> bool:
             due = self.client.next_timeout()
             if due is not None and self._loop.time() >= due:
                 self.client.handle_timeout(self._loop.time())
             self.pump()
-            await asyncio.sleep(0.005)
+            return condition()
+
+        await wait_until_async(step, timeout=seconds)
 
 
 @pytest.fixture

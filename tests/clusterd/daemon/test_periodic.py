@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import threading
-from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -15,6 +14,7 @@ import pytest
 from clusterd.daemon import periodic
 from clusterd.host import interfaces
 from tests.clusterd.daemon.priority import ORDINARY, realtime_priority
+from tests.harness.waiting import wait_until_async
 from transport.core import SilentLog
 
 
@@ -61,12 +61,6 @@ def started(
     )
 
 
-async def until(so: Callable[[], object]) -> None:
-    async with asyncio.timeout(5.0):
-        while not so():
-            await asyncio.sleep(0.005)
-
-
 async def test_a_thread_reads_the_addresses(monkeypatch: pytest.MonkeyPatch):
     """With hundreds of guest interfaces, listing the addresses takes 0.1 s, which would block the loop."""
     said: list[tuple[str, bytes]] = []
@@ -74,7 +68,7 @@ async def test_a_thread_reads_the_addresses(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(interfaces, "encode_usable", lambda: asked.append(threading.current_thread()) or b"[]")
     seen = started(said)
-    await until(lambda: said)
+    await wait_until_async(lambda: said)
     await asyncio.sleep(0.02)
     seen.close()
     assert said == [(interfaces.ADDRESSES, b"[]")]
@@ -95,7 +89,7 @@ async def test_a_failed_renewal_is_repeated_soon(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(periodic, "_start", fails)
     seen = started([], certificates=True)
     try:
-        await until(lambda: len(tries) > 1)
+        await wait_until_async(lambda: len(tries) > 1)
     finally:
         seen.close()
 
@@ -112,7 +106,7 @@ async def test_a_renewal_waits_for_quorum(monkeypatch: pytest.MonkeyPatch):
     seen = started([], certificates=True)
     monkeypatch.setattr(seen, "_report", lambda check, problem: check == "certificates" and reports.append(problem))
     try:
-        await until(lambda: reports)
+        await wait_until_async(lambda: reports)
     finally:
         seen.close()
     assert reports == [None]
@@ -127,7 +121,7 @@ async def test_the_reason_of_a_failed_renewal_is_reported_without_advice(monkeyp
     monkeypatch.setattr(periodic, "_start", lambda _: subprocess.Popen(command, stderr=subprocess.PIPE))
     seen = started([], certificates=True, reports=(reports := {}))
     try:
-        await until(lambda: "certificates" in reports)
+        await wait_until_async(lambda: "certificates" in reports)
     finally:
         seen.close()
     assert reports["certificates"]["text"] == "n1 cannot renew the certificates: nodes/n1: quorum was lost"
@@ -141,7 +135,7 @@ async def test_a_joining_host_gets_no_certificate(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
     monkeypatch.setattr(periodic, "_start", lambda command: asked.append("made") or subprocess.Popen(["true"]))
     seen = started(said := [], certificates=True, joining=True)
-    await until(lambda: said)
+    await wait_until_async(lambda: said)
     await asyncio.sleep(0.02)
     seen.close()
     assert asked == []

@@ -11,8 +11,9 @@ import pytest
 from clusterd.control.server.server import Limits
 from clusterd.handlers import group_stream
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.control.server.test_server import Raw, request, until
+from tests.clusterd.control.server.test_server import Raw, request
 from tests.clusterd.fake import FakeBackend, FakeClient
+from tests.harness.waiting import wait_until
 from transport.groups import Reason
 
 ME = os.getpid()
@@ -48,7 +49,7 @@ def test_cancel_leaves_the_group(node: ServedNode):
 def test_a_lost_connection_counts_as_the_end_of_the_process(node: ServedNode):
     """A process whose connection is lost leaves the group with the reason `procdown`."""
     joined(node).sock.close()
-    until(lambda: node.backend.gone == [(b"g", ME, Reason.PROCDOWN)])
+    wait_until(lambda: node.backend.gone == [(b"g", ME, Reason.PROCDOWN)])
 
 
 @pytest.mark.parametrize("bound, value", [("QUEUE_EVENTS", 5), ("QUEUE_BYTES", 50_000)])
@@ -119,7 +120,7 @@ def test_a_huge_list_ends_the_connection(node: ServedNode):
     raw = joined(node)
     raw.send(request(2, "group_send", group="g", messages=[b""] * 1_000_000))
     assert raw.closed()
-    until(lambda: node.backend.gone == [(b"g", ME, Reason.PROCDOWN)])
+    wait_until(lambda: node.backend.gone == [(b"g", ME, Reason.PROCDOWN)])
     assert node.server.stats.garbage == 1
 
 

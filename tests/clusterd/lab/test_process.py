@@ -16,6 +16,7 @@ import pytest
 from clusterd.client import Failed, NoDaemon
 from clusterd.lab import actions, layout, process, waiting
 from clusterd.lab.layout import Lab
+from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.live
 
@@ -47,13 +48,6 @@ def read_state(lab: Lab) -> process.ProcessState:
     return process.read_state(lab.node_dir(1))
 
 
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 10
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def test_a_running_node_has_its_pid_in_a_file(make: Make):
     """The file `pid` contains the process id of a running daemon."""
     lab = make("exec sleep 60")
@@ -81,7 +75,7 @@ def test_kill_and_start_and_kill_again(make: Make):
 def test_stop_waits_for_the_end(make: Make):
     """`stop` waits until the daemon has shut down cleanly and its exit status is known."""
     lab = make("trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.05; done")
-    until(lambda: bool(read_state(lab).pid))
+    wait_until(lambda: bool(read_state(lab).pid))
     time.sleep(0.2)  # the shell sets its trap
     actions.stop(lab, [1])
     assert read_state(lab) == process.ProcessState("stopped", None, 0)
@@ -90,13 +84,13 @@ def test_stop_waits_for_the_end(make: Make):
 def test_a_daemon_that_ends_by_itself_has_failed_with_its_status(make: Make):
     """A daemon that ends by itself counts as failed, with its exit status or 128 + the signal number."""
     lab = make("exit 3")
-    until(lambda: read_state(lab).state != "running")
+    wait_until(lambda: read_state(lab).state != "running")
     assert read_state(lab) == process.ProcessState("failed", None, 3)
     lab = make("exec sleep 60")
     pid = read_state(lab).pid
     assert pid is not None
     os.kill(pid, signal.SIGSEGV)
-    until(lambda: read_state(lab).state != "running")
+    wait_until(lambda: read_state(lab).state != "running")
     assert read_state(lab) == process.ProcessState("failed", None, 139)
 
 
@@ -157,7 +151,7 @@ def test_down_kills_a_daemon_that_ignores_sigterm(make: Make, monkeypatch: pytes
 def test_a_node_that_does_not_start_shows_its_log(make: Make):
     """If a daemon does not start, the error contains its exit status and the end of its log."""
     lab = make("echo of the run before")
-    until(lambda: read_state(lab).pid is None)
+    wait_until(lambda: read_state(lab).pid is None)
     lab = make("echo no such device; exit 1")
     with pytest.raises(Failed, match="node 1 exited with status 1") as caught:
         waiting.wait_until_answering(lab, [1], time.monotonic() + 10, waiting.Progress(lambda _: None))
@@ -191,7 +185,7 @@ def test_the_web_service_starts_with_its_first_visitor_and_ends_with_the_node(
     log, address = Path(lab.node_dir(1), "clusterd-web.log"), (lab.addresses(1)[0], lab.web_port(1))
     assert not log.exists()
     with socket.create_connection(address):
-        until(lambda: log.exists() and log.read_text().endswith("\n"))
+        wait_until(lambda: log.exists() and log.read_text().endswith("\n"))
     pid = int(log.read_text())
     actions.kill(lab, [1])
     assert not Path(f"/proc/{pid}").exists()

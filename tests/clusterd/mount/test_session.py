@@ -23,6 +23,7 @@ from clusterd.mount.events import Failure, Fetch, KernelChange
 from tests.cfs.building import put
 from tests.clusterd.mount.daemon import Store
 from tests.clusterd.mount.test_filesystem import ME, begun
+from tests.harness.waiting import wait_until_async
 from tests.transport.security.world import ListLog
 from transport.errors import ClusterError, NoQuorum, OutcomeUnknown
 
@@ -115,12 +116,6 @@ async def daemon(store: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         made.server.close()
 
 
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.001)
-
-
 async def test_a_daemon_that_is_back_but_shows_nothing(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     """An acknowledged write returns after OUTCOME_TIMEOUT, even if the restarted daemon sends no tree."""
     monkeypatch.setattr(daemon_client, "OUTCOME_TIMEOUT", 0.1)
@@ -129,7 +124,7 @@ async def test_a_daemon_that_is_back_but_shows_nothing(daemon: Daemon, monkeypat
     ends = begun(mount, mount.save(ME, "file", b"new"))
     mount.answer(mount.held[0])
     await daemon.start()
-    await until(lambda: ends)
+    await wait_until_async(lambda: ends)
     assert ends == [None]
 
 
@@ -159,7 +154,7 @@ async def test_incomplete_step_is_discarded_if_a_new_connection_is_lost_too(daem
     sent = list(events(step(store.state, mount.system.mark, mark), mark))
     daemon.streams = [[], sent[:1], sent]
     await daemon.start()
-    await until(daemon.session.first_tree.is_set)
+    await wait_until_async(daemon.session.first_tree.is_set)
     assert mount.run(ME, mount.content(ME, "file")) == content
 
 
@@ -186,7 +181,7 @@ async def test_an_old_log_index_is_renewed_once(daemon: Daemon, prepared: bool) 
     daemon.log_index = 0xABC
     if prepared:
         daemon.session.prepare()
-        await until(lambda: daemon.requests)
+        await wait_until_async(lambda: daemon.requests)
     assert await daemon.outcome(77) == 77
     assert (daemon.requests, daemon.ids[0][-4:]) == (["ping", "fs_transaction"], "-abc")
 
@@ -230,5 +225,5 @@ async def test_calls_to_a_silent_daemon_end(daemon: Daemon, monkeypatch: pytest.
     await daemon.start()
     daemon.session.fetch(Fetch(1, ".members"))
     assert await daemon.outcome(SILENCE) == Failure(errno.ETIMEDOUT)
-    await until(lambda: texts)
+    await wait_until_async(lambda: texts)
     assert texts == [None]

@@ -5,7 +5,7 @@ again once per call, and locks a directory while it changes. A cached page has z
 simulated: permissions (callers are root), shared mappings, symbolic links, and pages locked while they are read,
 because reads are answered at once.
 
-Source: fs/namei.c and fs/fuse of Linux 6.18; tests/live/toyfs.py and tests/mounted show the same behavior from
+Source: fs/namei.c and fs/fuse of Linux 6.18; tests/live/mount/toyfs.py and tests/mounted show the same behavior from
         outside.
 A call is a generator: use `yield from` in another call, or `vfs.run(pid, call)`.
 """

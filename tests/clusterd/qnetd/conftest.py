@@ -17,7 +17,8 @@ import pytest
 from clusterd.qnetd.local_client import ask
 from clusterd.setup.arbiter_enrollment import _context, _start_tls
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
-from tests.live.hosts import wait
+from tests.harness.processes import start_process
+from tests.harness.waiting import wait_until
 
 
 class RunningArbiter:
@@ -28,17 +29,15 @@ class RunningArbiter:
         self.state = folder / "state"
         self.socket = str(folder / "socket")
         self.port = 0
-        self.process: subprocess.Popen[str] | None = None
+        self.process: subprocess.Popen[bytes] | None = None
 
     def start(self, *program: str) -> None:
         """Start the service. program: Python's arguments, instead of `-m clusterd.qnetd`."""
-        log = (self.folder / "log").open("a")
         before = len(self.log())
         command = [sys.executable, *(program or ("-m", "clusterd.qnetd")), "--state", str(self.state)]
         command += ["--socket", self.socket, "--port", str(self.port)]
-        with log:
-            self.process = subprocess.Popen(command, stderr=log, text=True)
-        wait(lambda: "listening on port" in "".join(self.log()[before:]))
+        self.process = start_process(command, self.folder / "log")
+        wait_until(lambda: "listening on port" in "".join(self.log()[before:]))
         self.port = int(re.findall(r"listening on port (\d+)", "".join(self.log()))[-1])
 
     def stop(self) -> int:

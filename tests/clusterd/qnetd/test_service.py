@@ -19,7 +19,7 @@ from quorum.device.frames import encode_frame
 from quorum.device.types import Algorithm, TieBreaker
 from quorum.device.wire import Kind, Message, encode
 from tests.clusterd.qnetd.conftest import RunningArbiter, connect
-from tests.live.hosts import wait
+from tests.harness.waiting import wait_until
 from transport.ids import RingId
 
 INIT = encode(
@@ -38,7 +38,7 @@ HEAVY = {"cryptography", "msgpack", "pydantic", "rich", "structlog", "uvloop"}
 
 
 def test_the_service_loads_no_heavy_packages():
-    """The process has to stay below 30 MiB. tests/live/test_arbiter_service.py measures it."""
+    """The process has to stay below 30 MiB. tests/live/arbiter/test_arbiter_service.py measures it."""
     program = "import sys, clusterd.qnetd.__main__, clusterd.qnetd.service; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert {name.partition(".")[0] for name in done.stdout.split()} & HEAVY == set()
@@ -95,7 +95,7 @@ def test_strangers_do_not_replace_a_node_of_another_address(arbiter: RunningArbi
         node = connection_from("127.0.0.2")
         for number in range(MAX_STRANGERS + 10):
             connection_from(f"127.0.0.{3 + number % 2}")
-        wait(lambda: arbiter.ask("status")["connections"] == MAX_STRANGERS)
+        wait_until(lambda: arbiter.ask("status")["connections"] == MAX_STRANGERS)
         node.sendall(request)
         assert node.recv(2) == b"\0\1"
 
@@ -185,7 +185,7 @@ def test_the_disk_fails(arbiter: RunningArbiter):
     arbiter.state.joinpath("clusters").rename(arbiter.folder / "moved")
     with pytest.raises(ClientError, match="cannot write to its disk"):
         enroll("127.0.0.1", arbiter.port, "prod", token, frozenset())
-    wait(lambda: any("no half of a cluster gets the vote" in line for line in arbiter.log()))
+    wait_until(lambda: any("no half of a cluster gets the vote" in line for line in arbiter.log()))
     (arbiter.folder / "moved").rename(arbiter.state / "clusters")
     enroll("127.0.0.1", arbiter.port, "prod", token, frozenset())
 
@@ -195,7 +195,7 @@ def test_the_end_of_tls_is_answered(arbiter: RunningArbiter):
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), frozenset())
     with connect(arbiter.port, credentials) as connection:
         connection.sendall(INIT)
-        wait(lambda: len(arbiter.ask("status")["clusters"][0]["nodes"]) == 1)
+        wait_until(lambda: len(arbiter.ask("status")["clusters"][0]["nodes"]) == 1)
         connection.recv(1000)
         assert connection.unwrap().recv(1) == b""
 
@@ -244,4 +244,4 @@ def test_a_local_user_who_does_not_read_is_disconnected(arbiter: RunningArbiter)
         connection.connect(arbiter.socket)
         connection.sendall(b'{"request": "status"}\n')
         assert connection.recv(1) == b"{"
-        wait(lambda: len(list(descriptors.iterdir())) == before)
+        wait_until(lambda: len(list(descriptors.iterdir())) == before)

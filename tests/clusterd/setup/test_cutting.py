@@ -1,4 +1,4 @@
-"""The steps after which the live tests kill a command that joins or leaves (tests/live/cutting/sitecustomize.py)."""
+"""The steps after which the live tests kill a command that joins or leaves (tests/harness/cutting/sitecustomize.py)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from importlib import import_module
 
 import pytest
 
-from tests.live.cutting.sitecustomize import STEPS
+from tests.harness.cutting.sitecustomize import STEPS
 
 
 @pytest.mark.parametrize("module, of, name", STEPS, ids=lambda value: str(value))

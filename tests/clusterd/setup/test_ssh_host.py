@@ -1,4 +1,4 @@
-"""The SSH configuration of a host. tests/live/test_ssh.py uses it with real SSH servers."""
+"""The SSH configuration of a host. tests/live/joining/test_ssh.py uses it with real SSH servers."""
 
 from __future__ import annotations
 

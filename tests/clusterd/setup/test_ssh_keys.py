@@ -1,4 +1,4 @@
-"""SSH keys in the tree. tests/live/test_ssh.py uses them with real SSH servers."""
+"""SSH keys in the tree. tests/live/joining/test_ssh.py uses them with real SSH servers."""
 
 from __future__ import annotations
 

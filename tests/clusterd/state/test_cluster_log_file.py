@@ -11,6 +11,7 @@ from cfs.node_status.cluster_log import MAX_BYTES
 from cfs.node_status.service import EntryLogged, NodeStatus
 from clusterd.state import cluster_log_file
 from clusterd.state.cluster_log_file import SLACK, ClusterLogFile
+from tests.harness.waiting import wait_until_async
 from transport.core import SilentLog
 
 
@@ -78,11 +79,9 @@ async def test_a_restarted_node_has_the_same_log(path: Path):
 async def test_entries_are_written_while_the_node_runs(path: Path):
     """The log survives a power cut, without an orderly end."""
     node = Node(path)
-    async with asyncio.timeout(10):
-        for text in ("one", "two"):
-            node.write(text)
-            while text not in read(path):
-                await asyncio.sleep(0.001)
+    for text in ("one", "two"):
+        node.write(text)
+        await wait_until_async(lambda text=text: text in read(path))
 
 
 @pytest.mark.parametrize("size", range(1, 60, 7))
@@ -122,8 +121,7 @@ async def test_a_file_that_cannot_be_read_or_written_does_not_matter(path: Path)
         while node.file._writing is not None:
             await asyncio.sleep(0)
         path.rmdir()
-        while read(path) != ["one"]:
-            await asyncio.sleep(0.001)
+    await wait_until_async(lambda: read(path) == ["one"])
 
 
 async def test_entries_that_overtake_a_slow_disk_are_not_lost(path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Route
 
 from tests.clusterd.web import browser as fake
 from tests.clusterd.web.invented import STATES, InventedCluster, served
-from tests.live.pages import PHONE, chromium
+from tests.harness.pages import PHONE, chromium
 
 ROOT = Path(__file__).resolve().parents[3]
 README = ROOT / "docs/web.png"

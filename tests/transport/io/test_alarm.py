@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests.harness.waiting import wait_until_async
 from transport.io.alarm import Alarm, clock
 
 
@@ -15,9 +16,7 @@ class Bell:
         self.alarm = Alarm(asyncio.get_running_loop(), lambda: self.rang.append(clock()))
 
     async def wait(self) -> None:
-        async with asyncio.timeout(5):
-            while not self.rang:
-                await asyncio.sleep(0.001)
+        await wait_until_async(lambda: self.rang)
 
 
 async def test_fires_once_and_never_early() -> None:

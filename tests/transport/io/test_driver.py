@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
+from tests.harness.waiting import wait_until_async
 from transport.config import LinkConfig, TotemConfig
 from transport.endpoint import Transmit
 from transport.ids import LinkId
@@ -157,9 +158,7 @@ async def test_fires_when_due_and_not_before() -> None:
     world = World()
     world.core.due = due = clock() + 0.0042
     world.driver.pump()
-    async with asyncio.timeout(5):
-        while not world.core.fired:
-            await asyncio.sleep(0.001)
+    await wait_until_async(lambda: world.core.fired)
     world.driver.close()
     assert len(world.core.fired) == 1
     assert world.core.fired[0] >= due
@@ -172,9 +171,7 @@ async def test_a_deadline_that_moved_back_is_kept() -> None:
     world.driver.pump()
     world.core.due = due = world.core.due + MIN_SETBACK / 2
     world.driver.pump()
-    async with asyncio.timeout(5):
-        while not world.core.fired:
-            await asyncio.sleep(0.001)
+    await wait_until_async(lambda: world.core.fired)
     world.driver.close()
     assert world.core.fired[0] >= due
 

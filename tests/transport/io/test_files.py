@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.waiting import wait_until_async
 from transport.io.files import FileWriter, write_durably
 
 
@@ -34,9 +35,7 @@ class Files:
         self.writer = FileWriter(asyncio.get_running_loop(), lambda path, reason: self.errors.append(path))
 
     async def wait_for_result(self) -> None:
-        async with asyncio.timeout(20):
-            while not self.told:
-                await asyncio.sleep(0.001)
+        await wait_until_async(lambda: self.told)
 
 
 async def test_success_at_once_without_pending_writes() -> None:

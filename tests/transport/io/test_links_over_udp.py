@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 import pytest
 import uvloop
 
+from tests.harness.waiting import wait_until_async
 from tests.transport.link.net import config
 from transport.core import SilentLog
 from transport.events import PathChange
@@ -100,12 +101,7 @@ class Pair:
         self.hosts = {n: Host(self.loop, n, where) for n in (1, 2)}
 
     def until(self, holds: Callable[[], bool], seconds: float = 5.0) -> None:
-        async def wait() -> None:
-            async with asyncio.timeout(seconds):
-                while not holds():
-                    await asyncio.sleep(0.002)
-
-        self.loop.run_until_complete(wait())
+        self.loop.run_until_complete(wait_until_async(holds, timeout=seconds))
 
     def ready(self) -> bool:
         rows = [row for host in self.hosts.values() for row in host.links.path_rows()]

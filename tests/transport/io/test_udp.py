@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 import pytest
 import uvloop
 
+from tests.harness.waiting import wait_until_async
 from transport.io.outqueue import DATA_BYTES, URGENT_MAX, OutQueue
 from transport.io.sockopts import SocketTrouble, open_socket, set_gro, supports_gso
 from transport.io.udp import Datagram, UdpSockets
@@ -59,12 +60,7 @@ class World:
         return end
 
     def until(self, holds: Callable[[], bool], seconds: float = 5.0) -> None:
-        async def wait() -> None:
-            async with asyncio.timeout(seconds):
-                while not holds():
-                    await asyncio.sleep(0.002)
-
-        self.loop.run_until_complete(wait())
+        self.loop.run_until_complete(wait_until_async(holds, timeout=seconds))
 
     def run_for(self, seconds: float = 0.05) -> None:
         self.loop.run_until_complete(asyncio.sleep(seconds))

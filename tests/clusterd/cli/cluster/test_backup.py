@@ -1,4 +1,4 @@
-"""Tests `backup`, and `restore` into a running cluster. tests/live/test_backup.py restores on a new host."""
+"""Tests `backup`, and `restore` into a running cluster. tests/live/store/test_backup.py restores on a new host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`clusterctl qdevice` on a served node. tests/live/test_arbiter.py uses a real arbiter."""
+"""`clusterctl qdevice` on a served node. tests/live/arbiter/test_arbiter.py uses a real arbiter."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of commands that change corosync.conf. tests/live/test_config_commands.py runs them on real clusters."""
+"""Tests of commands that change corosync.conf. tests/live/node/test_config_commands.py runs them on real clusters."""
 
 from __future__ import annotations
 

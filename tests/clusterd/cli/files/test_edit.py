@@ -9,7 +9,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -18,6 +17,7 @@ import pytest
 from clusterd.client import Client
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
+from tests.harness.waiting import wait_until
 from transport.errors import NoQuorum
 
 CTL = f"{shlex.quote(sys.executable)} -m clusterd.cli"
@@ -262,9 +262,7 @@ def test_terminated_command_keeps_only_modified_text(node: ServedNode, editor: E
     command = subprocess.Popen(
         [*shlex.split(CTL), "--socket", node.path, "fs", "edit", "a"], stderr=subprocess.PIPE, text=True
     )
-    while not ready.exists():
-        assert command.poll() is None
-        time.sleep(0.01)
+    wait_until(ready.exists)
     command.send_signal(signal.SIGTERM)
     _, said = command.communicate(timeout=20)
     assert command.returncode == 130

@@ -1,4 +1,4 @@
-"""Tests of `check-network` on a served fake node. tests/live/test_check_network.py runs it without a daemon."""
+"""Tests of `check-network` on a served fake node. tests/live/network/test_check_network.py runs it without a daemon."""
 
 from __future__ import annotations
 

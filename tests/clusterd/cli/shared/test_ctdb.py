@@ -14,7 +14,7 @@ from clusterd.client import Client
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.cli.shared.test_lock import held
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.control.server.test_server import until
+from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(30)
 
@@ -37,7 +37,7 @@ def test_sigterm_releases_the_lock(node: ServedNode):
     with holding_helper(node) as helper:
         helper.terminate()
         assert helper.communicate() == (b"", b"")
-        until(lambda: held(node) == 0)
+        wait_until(lambda: held(node) == 0)
 
 
 def test_helper_ends_with_its_parent(node: ServedNode):

@@ -18,7 +18,7 @@ from clusterd.client import Client
 from clusterd.host.process_stat import start_time
 from tests.clusterd.cli.conftest import Ctl, Run, shaped
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.control.server.test_server import until
+from tests.harness.waiting import wait_until
 
 
 def held(node: ServedNode) -> int:
@@ -78,7 +78,7 @@ def run_and_lose(ctl: Ctl, node: ServedNode, folder: Path, script: str, *options
     """Run a script with the lock, and release the lock once the script has created the file `ready`."""
 
     def take_lock() -> None:
-        until((folder / "ready").exists)
+        wait_until((folder / "ready").exists)
         with Client(node.path) as client:
             client.release_lease("a")
 
@@ -165,7 +165,7 @@ def test_sigterm_reaches_started_processes(node: ServedNode):
         started = int(process.stdout.readline())
         process.terminate()
         assert process.wait(10) == 143
-        until(lambda: start_time(started) is None)
+        wait_until(lambda: start_time(started) is None)
 
 
 def test_ctrl_c_reaches_command_once(node: ServedNode):
@@ -208,7 +208,7 @@ def test_lock_outlives_killed_clusterctl_until_command_ends(node: ServedNode):
         assert process.stdout.readline() == "ending\n"
         assert held(node) == 1
         os.close(writing)
-    until(lambda: held(node) == 0)
+    wait_until(lambda: held(node) == 0)
 
 
 LATE = """
@@ -253,7 +253,7 @@ def press_ctrl_c(node: ServedNode, folder: Path, when: str) -> int:
         preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
     ) as process:
         if when == "after":
-            until((folder / "ready").exists)
+            wait_until((folder / "ready").exists)
             os.write(ours, b"\x03")
         status = process.wait(20)
     os.close(ours)

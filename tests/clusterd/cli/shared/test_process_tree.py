@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from clusterd.cli.shared import process_tree
-from tests.clusterd.control.server.test_server import until
+from tests.harness.waiting import wait_until
 
 
 def test_ended_orphans_are_reaped():
@@ -16,11 +16,11 @@ def test_ended_orphans_are_reaped():
         with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as command:
             assert command.stdout is not None
             orphan = Path("/proc") / command.stdout.readline().strip()
-            until(lambda: b") Z" in (orphan / "stat").read_bytes())
+            wait_until(lambda: b") Z" in (orphan / "stat").read_bytes())
             assert process_tree.running(command.pid) == [command.pid]
             process_tree.reap_orphans(command.pid)
             assert not orphan.exists()
             command.kill()
-            until(lambda: not process_tree.running(command.pid))
+            wait_until(lambda: not process_tree.running(command.pid))
             process_tree.reap_orphans(command.pid)
             assert command.wait() == -9

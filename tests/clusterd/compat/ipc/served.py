@@ -102,9 +102,3 @@ async def site(place: Path) -> AsyncIterator[Site]:
         following.cancel()
         link.close()
         server.close()
-
-
-async def until(condition: Any) -> None:
-    """Wait until `condition()` is true. The test's timeout ends it."""
-    while not condition():
-        await asyncio.sleep(0.001)

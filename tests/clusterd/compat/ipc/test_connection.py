@@ -24,7 +24,8 @@ from clusterd.compat.service import Credentials
 from clusterd.control.server.credentials import Peer
 from tests.clusterd.compat.ipc import libqb
 from tests.clusterd.compat.ipc.libqb import LibqbClient
-from tests.clusterd.compat.ipc.served import DISCONNECT, ECHO, EVENTS, FAIL, IGNORE, POSTPONE, Site, site, until
+from tests.clusterd.compat.ipc.served import DISCONNECT, ECHO, EVENTS, FAIL, IGNORE, POSTPONE, Site, site
+from tests.harness.waiting import wait_until_async
 
 pytestmark = pytest.mark.skipif(not libqb.NAME, reason="libqb is not installed")
 
@@ -43,13 +44,13 @@ async def test_postponed_request_is_repeated_before_others(tmp_path: Path) -> No
         client = await connect(running)
         for ident in (POSTPONE, IGNORE, IGNORE):
             client.send(ident)
-        await until(lambda: running.services.connections)
+        await wait_until_async(lambda: running.services.connections)
         session = running.session
         await asyncio.sleep(0.01)
         assert session.received == []
         session.postpone = False
         session.client.resume()
-        await until(lambda: len(session.received) == 3)
+        await wait_until_async(lambda: len(session.received) == 3)
         assert [message[0] for message in session.received] == [POSTPONE, IGNORE, IGNORE]
         client.close()
 
@@ -65,13 +66,13 @@ async def test_only_calls_in_a_row_are_polled_for(tmp_path: Path, monkeypatch: p
         async def call_and_check() -> bool:
             served = len(running.session.received)
             client.send(ECHO)
-            await until(lambda: len(running.session.received) > served)
+            await wait_until_async(lambda: len(running.session.received) > served)
             return next(iter(running.services.connections))._polling
 
-        await until(lambda: running.services.connections)
+        await wait_until_async(lambda: running.services.connections)
         assert [await call_and_check() for _ in range(3)] == [False, True, True]
         now[0] += 2 * connection.POLL
-        await until(lambda: not next(iter(running.services.connections))._polling)
+        await wait_until_async(lambda: not next(iter(running.services.connections))._polling)
         assert not await call_and_check()
         client.close()
 
@@ -96,7 +97,7 @@ async def test_full_request_ring_makes_the_program_try_again(tmp_path: Path) -> 
         session = running.session
         session.postpone = False
         session.client.resume()
-        await until(lambda: len(session.received) == sent + 1)
+        await wait_until_async(lambda: len(session.received) == sent + 1)
         assert [struct.unpack_from("=I", one, 16)[0] for one in session.received[1:]] == list(range(sent))
         client.close()
 
@@ -106,7 +107,7 @@ async def test_program_that_does_not_read_is_disconnected(tmp_path: Path, monkey
     async with site(tmp_path) as running:
         client, other = await connect(running), await connect(running)
         await in_thread(client.call, EVENTS, bytes(1000))
-        await until(lambda: running.session.closed or running.service.sessions[0].closed)
+        await wait_until_async(lambda: running.session.closed or running.service.sessions[0].closed)
         assert "does not read its events" in running.services.refusals[-1].reason
         assert (await in_thread(other.call, ECHO, b"still served"))[24:] == b"still served"
         client.close()
@@ -119,7 +120,7 @@ async def test_reason_of_a_disconnection_is_stored_and_logged(tmp_path: Path, re
     async with site(tmp_path) as running:
         client, other = await connect(running), await connect(running)
         await in_thread(client.send, request_id)
-        await until(lambda: running.services.refusals)
+        await wait_until_async(lambda: running.services.refusals)
         refusal = running.services.refusals[0]
         assert (refusal.service, refusal.credentials.pid) == (running.service.name, os.getpid())
         assert reason in refusal.reason
@@ -151,7 +152,7 @@ async def test_program_is_refused_if_the_daemon_has_too_many_open_files(tmp_path
         other = await connect(running)
         request = Request(Kind.SERVE, 99, Credentials(1, 0, 0), running.service.name, "program")
         running.link.serve(request, [0, 1])
-        await until(lambda: running.services.refusals)
+        await wait_until_async(lambda: running.services.refusals)
         assert running.services.refusals[0].reason == "refused: clusterd has too many open files"
         assert (await in_thread(other.call, ECHO, b"x"))[24:] == b"x"
         other.close()
@@ -177,7 +178,7 @@ async def test_too_many_programs_are_refused(tmp_path: Path, monkeypatch: pytest
         with pytest.raises(OSError, match="Too many open files"):
             await connect(running)
         client.close()
-        await until(lambda: not running.services.connections)
+        await wait_until_async(lambda: not running.services.connections)
         (await connect(running)).close()
 
 
@@ -252,7 +253,7 @@ async def test_programs_are_disconnected_when_the_daemon_ends(tmp_path: Path) ->
         running.server.close()
         with pytest.raises(OSError, match="not connected"):
             await in_thread(client.call, ECHO)
-        await until(lambda: not list(place.iterdir()))
+        await wait_until_async(lambda: not list(place.iterdir()))
         running.server.start()
         (await connect(running)).close()
         client.close()
@@ -262,7 +263,7 @@ async def test_programs_are_disconnected_when_the_listener_ends(tmp_path: Path) 
     async with site(tmp_path) as running:
         client = await connect(running)
         running.link.close()
-        await until(lambda: running.session.closed)
+        await wait_until_async(lambda: running.session.closed)
         with pytest.raises(OSError, match="not connected"):
             await in_thread(client.call, ECHO)
         client.close()
@@ -272,8 +273,8 @@ async def test_files_are_removed_when_a_program_ends(tmp_path: Path) -> None:
     async with site(tmp_path) as running:
         (place,) = Path("/dev/shm").glob(f"clusterd-{running.service.name}-*")
         (await connect(running)).close()
-        await until(lambda: running.services.closed)
-        await until(lambda: not list(place.iterdir()))
+        await wait_until_async(lambda: running.services.closed)
+        await wait_until_async(lambda: not list(place.iterdir()))
 
 
 async def test_taken_name_is_reported(tmp_path: Path) -> None:

@@ -15,7 +15,8 @@ import pytest
 
 from clusterd.compat.listener import handshake
 from clusterd.compat.service import Credentials
-from tests.clusterd.compat.ipc.served import Site, site, until
+from tests.clusterd.compat.ipc.served import Site, site
+from tests.harness.waiting import wait_until_async
 
 PROGRAMS = 400
 FILES = 10 * PROGRAMS
@@ -67,7 +68,7 @@ async def test_all_programs_that_waited_for_the_ring_are_served(running: Site, p
         await asyncio.sleep(0)
     running.service.error = 0
     assert [await read_error(sock) for sock in programs] == [0] * PROGRAMS
-    await until(lambda: len(running.services.connections) == PROGRAMS)
+    await wait_until_async(lambda: len(running.services.connections) == PROGRAMS)
 
 
 async def test_programs_that_end_at_once_do_not_disconnect_others(running: Site, programs: list[socket.socket]) -> None:
@@ -75,9 +76,9 @@ async def test_programs_that_end_at_once_do_not_disconnect_others(running: Site,
     for sock in programs:
         connect(sock, running)
         assert await read_error(sock) == 0
-    await until(lambda: len(running.services.connections) == PROGRAMS)
+    await wait_until_async(lambda: len(running.services.connections) == PROGRAMS)
     (place,) = Path("/dev/shm").glob(f"clusterd-{running.service.name}-*")
     for sock in programs[1:]:
         sock.close()
-    await until(lambda: len(list(place.iterdir())) <= 1)
+    await wait_until_async(lambda: len(list(place.iterdir())) <= 1)
     assert len(running.services.connections) == len(list(place.iterdir())) == 1

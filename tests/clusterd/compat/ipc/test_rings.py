@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import struct
 import threading
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +14,7 @@ import pytest
 from clusterd.compat.ipc.ring_files import HEADER_SIZE, data_size, ring_names
 from clusterd.compat.ipc.rings import OutputRing, RequestRing
 from tests.clusterd.compat.ipc.ring_client import FLOW_CONTROL_AT, READY, ClientRing, create_rings
+from tests.harness.waiting import wait_until
 
 MAX = 4000
 HEADER = struct.pack("=i4xi4x", 3, 16)
@@ -120,8 +120,7 @@ def test_waiting_thread_is_woken(rings: Rings) -> None:
     reader = threading.Thread(target=lambda: found.extend(rings.received.read() for _ in range(3)))
     reader.start()
     for number in (1, 2):
-        while rings.received.header[8212:8216] != struct.pack("=I", 1):  # the number of waiting threads
-            time.sleep(0.001)
+        wait_until(lambda: rings.received.header[8212:8216] == struct.pack("=I", 1), "one waiting thread")
         rings.output.write(parts([bytes(number)] * number))
     reader.join()
     assert found == [bytes(1), bytes(2), bytes(2)]

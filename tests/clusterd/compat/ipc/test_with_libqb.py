@@ -9,7 +9,8 @@ import pytest
 
 from tests.clusterd.compat.ipc import libqb
 from tests.clusterd.compat.ipc.libqb import LibqbClient
-from tests.clusterd.compat.ipc.served import ECHO, EVENTS, site, until
+from tests.clusterd.compat.ipc.served import ECHO, EVENTS, site
+from tests.harness.waiting import wait_until_async
 
 pytestmark = pytest.mark.skipif(not libqb.NAME, reason="libqb is not installed")
 
@@ -23,7 +24,7 @@ async def test_requests_are_answered(tmp_path: Path) -> None:
 
     async with site(tmp_path) as running:
         assert await asyncio.to_thread(talk, running.service.name) == [b"", b"a", b"word", bytes(50_000), b"end"]
-        await until(lambda: running.session.closed)
+        await wait_until_async(lambda: running.session.closed)
 
 
 async def test_events_arrive_in_order(tmp_path: Path) -> None:

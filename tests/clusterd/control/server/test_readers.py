@@ -12,7 +12,8 @@ from clusterd.control.server.credentials import Authority
 from clusterd.control.server.server import Limits
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.control.server.test_credentials import Strict
-from tests.clusterd.control.server.test_server import Raw, request, until
+from tests.clusterd.control.server.test_server import Raw, request
+from tests.harness.waiting import wait_until
 
 
 class Held:
@@ -45,7 +46,7 @@ def test_requests_of_readers_wait_for_their_turn(serve: Callable[..., ServedNode
     held = hold(served)
     for client in clients:
         client.send(request(1, "status"), request(2, "status"))
-    until(lambda: len(held.waiting) == 2)
+    wait_until(lambda: len(held.waiting) == 2)
     for expected in ((0, 1), (1, 1), (0, 2), (1, 2)):
         served.run_in_loop(held.run_next)
         assert clients[expected[0]].receive()["id"] == expected[1]
@@ -70,7 +71,7 @@ def test_requests_that_end_later_count_as_a_whole_turn(serve: Callable[..., Serv
     client = Raw(served)
     held = hold(served)
     client.send(request(1, "fs_discarded"))
-    until(lambda: len(held.waiting) == 1)
+    wait_until(lambda: len(held.waiting) == 1)
     served.run_in_loop(held.run_next)
     assert client.receive()["id"] == 1
     assert held.charged == 1
@@ -90,7 +91,7 @@ def test_further_requests_of_administrators_share_turns(serve: Callable[..., Ser
     held = hold(served, "budget")
     client.send(request(1, "ping"), request(2, "ping"))
     assert client.receive()["id"] == 1
-    until(lambda: len(held.waiting) == 1)
+    wait_until(lambda: len(held.waiting) == 1)
     served.run_in_loop(held.run_next)
     assert client.receive()["id"] == 2
 
@@ -102,7 +103,7 @@ def test_a_reader_gets_few_connections(serve: Callable[..., ServedNode]) -> None
     with pytest.raises(LimitExceeded, match="already has 16 connections"):
         Client(served.path).ping()
     clients.pop().sock.close()
-    until(lambda: served.run_in_loop(lambda: len(served.server._connections)) == 15)
+    wait_until(lambda: served.run_in_loop(lambda: len(served.server._connections)) == 15)
     assert Client(served.path).ping()
 
 

@@ -7,7 +7,6 @@ import contextlib
 import socket
 import struct
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ from clusterd.control.server.server import Limits
 from clusterd.control.server.uploads import PIECE_BYTES
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.handlers.test_operations import REQUESTS
+from tests.harness.waiting import wait_until
 
 
 class Raw:
@@ -63,13 +63,6 @@ PUT = request(1, "fs_put", path="a", data=None, operation_id="c" * 32)
 def pieces(*parts: bytes) -> bytes:
     """Return the start of a connection that sends the content of a file."""
     return frames.pack({"hello": 1}) + b"".join(frames.pack({"piece": part}) for part in parts)
-
-
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 5
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
 
 
 def test_the_hello_describes_the_node_and_the_permissions(node: ServedNode):
@@ -124,7 +117,7 @@ def test_invalid_bytes_end_the_connection_and_are_counted(node: ServedNode, garb
     raw.sock.shutdown(socket.SHUT_WR)
     assert raw.closed()
     expected = 0 if garbage == b"\x00" else 1  # a single byte is incomplete, not invalid
-    until(lambda: node.server.stats.garbage == expected)
+    wait_until(lambda: node.server.stats.garbage == expected)
     with Client(node.path) as client:
         assert client.ping()["version"] == "0.1.0"
 
@@ -217,7 +210,7 @@ def test_pending_requests_are_answered_before_the_daemon_stops(node: ServedNode)
         request(2, "fs_cat", path="a", linearizable=True),
         request(3, "reload"),
     )
-    until(lambda: len(node.backend.calls) == 3)
+    wait_until(lambda: len(node.backend.calls) == 3)
     node.stop()
     answers = {message["id"]: message["error"] for message in (raw.receive(), raw.receive(), raw.receive())}
     assert [answers[ident]["code"] for ident in (1, 2, 3)] == ["OUTCOME_UNKNOWN", "NO_DAEMON", "OUTCOME_UNKNOWN"]
@@ -236,7 +229,7 @@ def test_a_pending_request_that_changes_nothing_can_be_repeated_on_another_node(
     node.backend.recovery = hang  # type: ignore[method-assign]
     raw = Raw(node)
     raw.send(request(1, "recovery"))
-    until(lambda: node.backend.calls != [])
+    wait_until(lambda: node.backend.calls != [])
     node.stop()
     assert raw.receive()["error"]["code"] == "NO_DAEMON"
 
@@ -279,9 +272,9 @@ def test_requests_are_cancelled_when_their_client_disconnects(node: ServedNode):
     node.backend.hang = True
     raw = Raw(node)
     raw.send(request(1, "reload"))
-    until(lambda: node.backend.calls != [])
+    wait_until(lambda: node.backend.calls != [])
     raw.sock.close()
-    until(lambda: node.run_in_loop(lambda: len(node.server._connections)) == 0)
+    wait_until(lambda: node.run_in_loop(lambda: len(node.server._connections)) == 0)
 
 
 def test_requests_beyond_the_limit_wait(serve: Callable[..., ServedNode]):
@@ -290,7 +283,7 @@ def test_requests_beyond_the_limit_wait(serve: Callable[..., ServedNode]):
     served.backend.hang = True
     raw = Raw(served)
     raw.send(*(request(ident, "reload", timeout=0.2) for ident in range(10)))
-    until(lambda: len(served.backend.calls) == 4)
+    wait_until(lambda: len(served.backend.calls) == 4)
     codes = [raw.receive()["error"]["code"] for _ in range(10)]
     assert codes == ["OUTCOME_UNKNOWN"] * 10
 
@@ -317,11 +310,11 @@ def test_a_slow_subscriber_is_dropped_with_the_number_of_missed_events(serve: Ca
             seen.extend(event["message"][:9] for event in quick)
 
     threading.Thread(target=listen, daemon=True).start()
-    until(lambda: len(served.backend.event_watchers) == 2)
+    wait_until(lambda: len(served.backend.event_watchers) == 2)
     total = 600
     for number in range(total):
         served.run_in_loop(lambda number=number: served.backend.happen(f"event {number:03d}" + "x" * 2000))
-        until(lambda number=number: len(seen) > number)
+        wait_until(lambda number=number: len(seen) > number)
     received = 0
     while not (event := raw.receive()["event"]).get("slow"):
         received += 1
@@ -420,7 +413,7 @@ def test_a_client_that_does_not_read_is_disconnected(serve: Callable[..., Served
     with Client(served.path) as client:
         client.put("large", bytes(1 << 20))
     raw.send(request(1, "fs_cat", path="large"))
-    until(lambda: served.server.stats.slow == 1)
+    wait_until(lambda: served.server.stats.slow == 1)
 
 
 def test_a_client_without_a_hello_is_disconnected(serve: Callable[..., ServedNode]):
@@ -438,7 +431,7 @@ def test_clients_beyond_the_limit_are_refused_with_a_reason(serve: Callable[...,
             Client(served.path).ping()
     first.sock.close()
     second.sock.close()
-    until(lambda: served.run_in_loop(lambda: len(served.server._connections)) == 0)
+    wait_until(lambda: served.run_in_loop(lambda: len(served.server._connections)) == 0)
     assert Client(served.path).ping()
 
 

@@ -1,4 +1,4 @@
-"""`clusterctl install` into a staging directory. tests/live/test_installed.py covers whole hosts."""
+"""`clusterctl install` into a staging directory. tests/live/install/test_installed.py covers whole hosts."""
 
 from __future__ import annotations
 

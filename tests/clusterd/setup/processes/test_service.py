@@ -6,7 +6,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -17,6 +16,7 @@ import pytest
 from clusterd.client import Failed
 from clusterd.setup.processes import service
 from clusterd.state.node_paths import NodePaths
+from tests.harness.waiting import becomes_true
 
 LISTEN = """
 import os, socket, sys, time
@@ -48,10 +48,7 @@ def listening(path: Path, user: int) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def ended(process: subprocess.Popen[bytes]) -> bool:
-    deadline = time.monotonic() + 5
-    while process.poll() is None and time.monotonic() < deadline:
-        time.sleep(0.01)
-    return process.poll() is not None
+    return becomes_true(lambda: process.poll() is not None, 5)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can run processes of other users")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -16,7 +15,8 @@ from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.setup.undo.unfinished_join import UnfinishedJoin, restore_at_start
 from tests.clusterd.config.samples import three
 from tests.clusterd.setup.undo.test_file_swap import join, node, seen
-from tests.live.cluster import ROOT
+from tests.harness.processes import ROOT
+from tests.harness.waiting import becomes_true
 
 LOG = logging.getLogger("unsettled")
 WATCHED = """
@@ -41,10 +41,7 @@ def test_the_guardian_cleans_up_after_a_killed_process(tmp_path: Path, end: str)
     """The guardian cleans up after a killed process, but not after one that has completed its work."""
     file = tmp_path / "file"
     subprocess.run([sys.executable, "-c", WATCHED, str(file), end], cwd=ROOT, capture_output=True, check=False)
-    deadline = time.monotonic() + (5 if end == "killed" else 0.3)
-    while time.monotonic() < deadline and not file.exists():
-        time.sleep(0.01)
-    assert file.exists() is (end == "killed")
+    assert becomes_true(file.exists, 5 if end == "killed" else 0.3) is (end == "killed")
 
 
 def test_without_a_vote_the_daemon_restores_the_previous_files(tmp_path: Path):

@@ -11,6 +11,7 @@ import pytest
 from clusterd.web.api import streams
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.api.conftest import Program
+from tests.harness.waiting import wait_until_async
 
 
 async def read(program: Program, target: str, count: int, **headers: str) -> tuple[int, list[str]]:
@@ -76,8 +77,7 @@ async def test_the_current_verdict_comes_first(viewer: Program):
 
 async def test_a_stream_ends_with_the_error_of_the_daemon(node: ServedNode, viewer: Program):
     reading = asyncio.create_task(read(viewer, "quorum/watch", 3))
-    while not node.run_in_loop(lambda: [one for one in node.server._connections if one._subscriptions]):
-        await asyncio.sleep(0.01)
+    await wait_until_async(lambda: node.run_in_loop(lambda: any(c._subscriptions for c in node.server._connections)))
     await asyncio.to_thread(node.drop_connections)
     _, events = await reading
     kind, _, data = events[2].partition("\n")
@@ -86,8 +86,7 @@ async def test_a_stream_ends_with_the_error_of_the_daemon(node: ServedNode, view
 
 async def test_a_client_that_disconnects_ends_its_subscription(node: ServedNode, viewer: Program):
     await read(viewer, "quorum/watch", 2)
-    while node.run_in_loop(lambda: len(node.server._connections)):
-        await asyncio.sleep(0.01)
+    await wait_until_async(lambda: node.run_in_loop(lambda: not node.server._connections))
 
 
 async def test_the_streams_of_a_user_leave_connections_for_others(
@@ -95,8 +94,7 @@ async def test_the_streams_of_a_user_leave_connections_for_others(
 ):
     monkeypatch.setattr(streams, "MAX_OF_USER", 1)
     reading = asyncio.create_task(read(viewer, "quorum/watch", 99))
-    while not node.run_in_loop(lambda: [one for one in node.server._connections if one._subscriptions]):
-        await asyncio.sleep(0.01)
+    await wait_until_async(lambda: node.run_in_loop(lambda: any(c._subscriptions for c in node.server._connections)))
     assert (await read(viewer, "quorum/watch", 1))[0] == 429
     assert (await read(admin, "quorum/watch", 1))[0] == 200
     await asyncio.to_thread(node.drop_connections)

@@ -15,6 +15,7 @@ from clusterd.compat.corosync.cmap.keys import Keys
 from clusterd.compat.corosync.cmap.values import u8, u32
 from clusterd.compat.programs import CompatServices
 from clusterd.compat.service import Credentials
+from tests.harness.waiting import wait_until_async
 
 HACLIENT = Credentials(7, uid=108, gid=113)
 
@@ -29,8 +30,7 @@ async def access(tmp_path: Path) -> AccessList:
 
 
 async def loaded(access: AccessList) -> None:
-    while access.loading:
-        await asyncio.sleep(0.001)
+    await wait_until_async(lambda: not access.loading)
 
 
 def test_users_and_groups_are_read_from_all_files(tmp_path: Path):
@@ -80,6 +80,5 @@ async def test_a_file_created_after_a_refusal_admits_the_next_attempt(tmp_path: 
     assert not access.admits(HACLIENT)
     await loaded(access)
     (tmp_path / "108").write_text("uidgid {\n  uid: 108\n}\n")
-    while access.keys.get("uidgid.config.uid.108") is None:
-        await asyncio.sleep(0.001)
+    await wait_until_async(lambda: access.keys.get("uidgid.config.uid.108") is not None)
     assert access.admits(HACLIENT)

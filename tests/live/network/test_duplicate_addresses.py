@@ -1,0 +1,29 @@
+"""Two machines with the same address on a real network."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+import pytest
+
+from tests.harness.networks import ip, namespaces, run_inside
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+]
+_SCRIPT = "from clusterd.host.duplicate_addresses import find_duplicates as f; print(f({'10.9.0.1': 'eth0'}))"
+
+
+def test_another_machine_with_the_same_address_is_found() -> None:
+    """The answer of another interface of the same host does not count."""
+    with namespaces(2) as (here, there):
+        ip("-n", here, "link", "add", "eth0", "type", "veth", "peer", "name", "eth0", "netns", there)
+        for name, address in ((here, "10.9.0.1/24"), (there, "10.9.0.2/24")):
+            ip("-n", name, "addr", "add", address, "dev", "eth0")
+            ip("-n", name, "link", "set", "eth0", "up")
+        assert run_inside(here, sys.executable, "-c", _SCRIPT).stdout == "{}\n"
+        ip("-n", there, "addr", "add", "10.9.0.1/24", "dev", "eth0")
+        hardware = run_inside(there, "cat", "/sys/class/net/eth0/address").stdout.strip()
+        assert run_inside(here, sys.executable, "-c", _SCRIPT).stdout == f"{{'10.9.0.1': '{hardware}'}}\n"

@@ -1,0 +1,25 @@
+"""Runs clusterd with a delay of 30 ms in the list of links: python -m tests.live.node.slow_links [OPTIONS]"""
+
+from __future__ import annotations
+
+import sys
+import time
+from unittest import mock
+
+from clusterd import __main__ as clusterd_main
+from clusterd.control.responses.status import Links
+from clusterd.handlers.status import NodeViews
+
+_links = NodeViews.links
+
+
+def slow_on_purpose(views: NodeViews) -> Links:
+    end = time.thread_time() + 0.03
+    while time.thread_time() < end:
+        pass
+    return _links(views)
+
+
+if __name__ == "__main__":
+    with mock.patch.object(NodeViews, "links", slow_on_purpose):
+        sys.exit(clusterd_main.main())

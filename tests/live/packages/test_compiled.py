@@ -1,0 +1,26 @@
+"""Compiled clusterd passes the same live tests as interpreted clusterd."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from native.product import COPIES
+from tests.harness.processes import ROOT
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]  # compiling takes minutes
+
+
+@pytest.mark.turn(16)
+def test_compiled_daemons_pass_live_tests() -> None:
+    """The commands and daemons of these tests run from a compiled copy of the sources."""
+    copy = COPIES.find_or_create()
+    assert copy is not None  # the output above has the reason
+    tests = ["tests/live/node/test_contract.py", "tests/live/store/test_writes.py"]
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-o", f"pythonpath={copy}", *tests]
+    check = "import clusterd; print(clusterd.build())"
+    found = subprocess.run([sys.executable, "-c", check], cwd=copy, capture_output=True, text=True, check=True)
+    assert found.stdout == "compiled\n"
+    subprocess.run(command, cwd=ROOT, check=True)

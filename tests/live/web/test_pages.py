@@ -1,0 +1,172 @@
+"""The web interface in a real browser, with real daemons behind it."""
+
+from __future__ import annotations
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.harness.pages import PHONE, Pages, accessibility_faults
+
+pytestmark = pytest.mark.live
+ALL = (
+    "/",
+    "/nodes",
+    "/nodes/n2",
+    "/network",
+    "/files",
+    "/files/corosync.conf",
+    "/files/corosync.conf?edit=0",
+    "/files?new",
+    "/files?quarantine",
+    "/history",
+    "/options",
+    "/options/datacenter",
+    "/change/remove-node",
+)
+"""One page of each kind."""
+TABS = 12
+"""More than the six connections that a browser opens to one host."""
+
+
+def bar(page: Page) -> Locator:
+    return page.locator(".bar")
+
+
+def test_a_link_from_the_console_logs_in(pages: Pages) -> None:
+    status, answer, problem = pages.cluster.ctl(1, "web")
+    assert status == 0, problem
+    page = pages.open("/login", login=None)
+    page.goto(answer["url"])
+    page.get_by_role("button", name="Log in").click()
+    expect(page).to_have_url(pages.address("/"))
+    expect(page.locator("#live")).to_contain_text("live")
+
+
+def test_a_password_logs_in_after_a_wrong_one(pages: Pages) -> None:
+    pages.expect_in_console("403")
+    status, _, problem = pages.cluster.ctl(1, "user", "add", "anna", "--password-file", "-", stdin=b"correct horse")
+    assert status == 0, problem
+    page = pages.open("/network", login=None)
+    for password in ("wrong", "correct horse"):
+        page.get_by_label("User").fill("anna")
+        page.get_by_label("Password").fill(password)
+        page.get_by_role("button", name="Log in").click()
+        if password == "wrong":
+            expect(page.get_by_role("alert")).to_be_visible()
+    expect(page.get_by_role("banner")).to_contain_text("anna · Log out")
+
+
+def test_all_pages_are_accessible(pages: Pages) -> None:
+    page = pages.open()
+    faults = []
+    for path in ALL:
+        page.goto(pages.address(path))
+        faults += [f"{path}: {fault}" for fault in accessibility_faults(page)]
+    assert faults == []
+
+
+def test_a_cut_between_other_nodes_is_shown_live(pages: Pages) -> None:
+    """The page's node has this from the reports of the others."""
+    network, overview = pages.open("/network?link=1"), pages.open("/")
+    expect(network.get_by_text("All 12 paths between online nodes are up")).to_be_visible()
+    pages.cluster.cut("2", "3", 1)
+    expect(network.locator(".matrix .bad")).to_have_count(2)
+    expect(overview.locator(".problems")).to_contain_text("link 1 between n2 and n3")
+    pages.cluster.heal()
+    expect(network.locator(".matrix .bad")).to_have_count(0)
+
+
+def test_pages_show_lost_quorum_and_still_work(pages: Pages) -> None:
+    """Everything stays readable, users can log in, and the pages show the return of quorum."""
+    page = pages.open("/")
+    pages.cluster.kill(2, 3)
+    expect(bar(page)).to_contain_text("Not quorate")
+    other = pages.open("/login", login=None, locale="en-US")
+    other.goto(pages.cluster.ctl(1, "web")[1]["url"])
+    other.get_by_role("button", name="Log in").click()
+    for path in ALL:
+        other.goto(pages.address(path))
+        expect(other.locator("h1")).to_be_visible()
+    pages.cluster.start(2, 3)
+    expect(bar(page)).to_contain_text("Any one node may fail")
+
+
+def test_a_page_survives_the_restart_of_its_node(pages: Pages) -> None:
+    """Figures stay on the screen in grey, and are live again without a login."""
+    pages.expect_in_console("ERR_|Failed to load resource")
+    page = pages.open("/nodes")
+    live = page.locator("#live")
+    expect(live).to_contain_text("live")
+    pages.cluster.kill(1)
+    expect(live).to_contain_text("does not answer")
+    expect(page.get_by_role("link", name="n2")).to_be_visible()
+    pages.cluster.start(1)
+    expect(live).to_contain_text("live")
+    expect(live).not_to_contain_text("does not answer")
+
+
+def test_old_figures_are_not_live_if_only_the_daemon_hangs(pages: Pages) -> None:
+    """The web service still answers, but with an error."""
+    pages.expect_in_console("Failed to load resource")
+    page = pages.open("/")
+    live = page.locator("#live")
+    expect(live).to_contain_text("live")
+    pages.cluster.pause(1)
+    expect(live).to_contain_text("does not answer")
+    pages.cluster.resume(1)
+    expect(live).not_to_contain_text("does not answer")
+
+
+def test_a_logout_ends_the_other_tabs_but_keeps_what_was_typed(pages: Pages) -> None:
+    pages.expect_in_console("401")
+    nodes, dialog, last = (pages.open(path) for path in ("/nodes", "/change/rename-cluster", "/"))
+    last.get_by_role("button", name="Log out").click()
+    expect(nodes.get_by_role("button", name="Log in")).to_be_visible()
+    expect(dialog.locator("#live")).to_contain_text("Your session has ended")
+
+
+def test_a_double_click_makes_a_change_once(pages: Pages) -> None:
+    page = pages.open("/change/make-directory")
+    page.get_by_label("Path").fill("clicked")
+    page.get_by_role("button", name="Create").dblclick()
+    expect(page.locator("main [role=status]")).to_contain_text("Done")
+
+
+@pytest.mark.turn(3)
+def test_many_tabs_are_live(pages: Pages) -> None:
+    tabs = [pages.open("/files") for _ in range(TABS)]
+    with pages.cluster.client(2) as client:
+        client.put("seen-in-all-tabs", b"")
+    for tab in tabs:
+        expect(tab.get_by_role("link", name="seen-in-all-tabs")).to_be_visible()
+
+
+@pytest.mark.turn(3)
+def test_pages_and_login_work_without_scripts(pages: Pages) -> None:
+    page = pages.open("/login", login=None, java_script_enabled=False)
+    page.goto(pages.cluster.ctl(1, "web")[1]["url"])
+    page.get_by_role("button", name="Log in").click()
+    for name in ("Nodes", "Network", "Files", "History", "Overview"):
+        page.get_by_role("navigation").get_by_role("link", name=name).click()
+        expect(page.get_by_role("navigation").locator("[aria-current]")).to_have_text(name)
+
+
+@pytest.mark.turn(3)
+def test_pages_fit_on_a_phone(pages: Pages) -> None:
+    page = pages.open(**PHONE)
+    wide = []
+    for path in ALL:
+        page.goto(pages.address(path))
+        if page.evaluate("document.documentElement.scrollWidth") > PHONE["viewport"]["width"]:
+            wide.append(path)
+    assert wide == []
+
+
+def test_html_in_names_and_files_is_text(pages: Pages) -> None:
+    html = "<img src=x onerror=alert(1)>"
+    with pages.cluster.client(1) as client:
+        client.put(html, html.encode())
+    page = pages.open("/files")
+    page.get_by_role("link", name=html).click()
+    expect(page.locator("pre")).to_have_text(html)
+    expect(page.locator("img")).to_have_count(0)
