@@ -7,11 +7,21 @@
 #   RUNS, NODES, SEED, PLAN, TRACE, COMPILED   sim
 #   SUITES, FULL, BUDGET, COMPARE, INTERPRETED, AWAKE   bench
 #   MINUTES                  fuzz, torture
+#   AREA, SEED               test-full
 
 PY := .venv/bin/python
+PYTEST := $(PY) -m pytest
+# Tests with real processes share them within a file, so each file stays on one worker.
+BY_FILE := --numprocesses 2 --dist loadfile --no-loadscope-reorder
+BY_TEST := --numprocesses 2 --dist worksteal
+ISOLATED := PIP_NO_INDEX=1 PIP_FIND_LINKS=build/wheels tests/harness/isolate.sh
+FULL_SEED := $(or $(SEED),$(shell od -An -N4 -tx4 /dev/urandom | tr -d ' '))
+MAKEFLAGS += --no-print-directory
+# Without bytecode, every process of the tests would compile the sources again.
+unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo install install-qnetd uninstall uninstall-qnetd docs test check sim speed stories mutants bench \
-	bench-peers wheel deb repo fuzz torture lock clean venv venv-dev venv-docs venv-fuzz
+.PHONY: help demo install install-qnetd uninstall uninstall-qnetd docs check test test-deps test-system test-full \
+	coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture lock clean linux venv venv-dev venv-docs venv-fuzz
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
@@ -20,7 +30,11 @@ help:
 	@echo "make install-qnetd  install only the arbiter, on a host outside the cluster; make uninstall-qnetd removes it"
 	@echo "make docs         build the documentation as a website in build/site, and check its links"
 	@echo "make check        run lint, format, type and layer checks"
-	@echo "make test         run the checks and all tests (WHOLE=1: every case instead of this commit's share)"
+	@echo "make test         run the checks and the fast tests, as any user, in under five minutes"
+	@echo "make test-deps    install the Debian packages that the next two need, as root, without starting services"
+	@echo "make test-system  run every feature once for real, as root, in namespaces of its own, in under ten minutes"
+	@echo "make test-full    run everything, as root, for hours (AREA= SEED=; make areas lists the areas)"
+	@echo "make coverage     measure the branch coverage of the fast tests"
 	@echo "make sim          simulate whole clusters under faults in virtual time (RUNS=200 NODES= SEED= PLAN= TRACE= COMPILED=1)"
 	@echo "make speed        measure the simulator's speed, interpreted and compiled"
 	@echo "make stories      run scripted scenarios, and lose each message and crash at each step of a membership change (NAMES=)"
@@ -35,16 +49,19 @@ help:
 	@echo "make lock         update the locked requirements"
 	@echo "make clean        remove .venv, caches, builds and benchmark results"
 
-venv:
+linux:
+	@[ "$$(uname -s)" = Linux ] || { echo "clusterd and its tests run only on Linux; use a virtual machine" >&2; exit 1; }
+
+venv: linux
 	@requirements/venv.sh base
 
-venv-dev:
+venv-dev: linux
 	@requirements/venv.sh dev
 
-venv-docs:
+venv-docs: linux
 	@requirements/venv.sh docs
 
-venv-fuzz:
+venv-fuzz: linux
 	@requirements/venv.sh fuzz
 
 demo: venv
@@ -68,12 +85,45 @@ docs: venv-docs
 	@echo "open build/site/index.html, or copy build/site to a web server"
 
 check: venv-dev
-	@$(PY) -m tests.all check
+	@$(PY) -m ruff check --quiet .
+	@$(PY) -m ruff format --quiet --check .
+	@report=$$($(PY) .venv/bin/lint-imports) || { echo "$$report"; exit 1; }
+	@$(PY) -m native.unasync --check
+	@$(PY) -m tests.language
+	@$(PY) -m mypy
 
-test: venv-dev
+test: check
+	@$(PYTEST) $(BY_TEST) --no-skips
+
+test-deps: build/wheels/stamp
 	@requirements/debian.sh
-	@requirements/venv.sh fuzz || echo "the fuzzer could not be installed; the fuzz phase reports the consequences"
-	@$(PY) -m tests.all
+
+test-system: linux
+	@requirements/debian.sh --check
+	@$(MAKE) build/wheels/stamp
+	@$(ISOLATED) $(PYTEST) $(BY_FILE) --no-skips -m system
+
+test-full: linux
+	$(if $(filter-out $(AREAS),$(AREA)),$(error no such area: $(filter-out $(AREAS),$(AREA)); there are $(AREAS)))
+	@echo "to repeat this run: make test-full SEED=$(FULL_SEED)$(if $(AREA), AREA='$(AREA)')"
+	@$(MAKE) --keep-going --jobs=1 SEED=$(FULL_SEED) $(addprefix area-,$(or $(AREA),$(AREAS)))
+
+include tests/areas.mk
+
+# The tests of `make install` have no network, so pip finds the locked packages here.
+build/wheels/stamp: requirements/base.lock | venv-dev
+	@$(PY) -m pip download --quiet --quiet --no-cache-dir --require-hashes --only-binary :all: --dest $(@D) -r $< \
+		--python-version "$$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')"
+	@touch $@
+
+coverage: venv-dev
+	@$(PY) -m coverage erase
+	-@$(PY) -m coverage run -m pytest $(BY_TEST) --tb=no
+	@$(PY) -m coverage combine --quiet
+	@$(PY) -m coverage html --quiet --directory build/coverage/html
+	@for package in transport quorum cfs clusterd guests guests/service guests/fencing; do \
+		printf '%-16s %3s %%\n' $$package "$$($(PY) -m coverage report --format=total --include="$$package/*")"; done
+	@echo "lines and branches that the fast tier executes; details: build/coverage/html/index.html"
 
 sim: venv-dev
 	@$(PY) -m tests.sim $(if $(PLAN),--plan $(PLAN)) $(if $(RUNS),--runs $(RUNS)) $(if $(NODES),--nodes $(NODES)) $(if $(SEED),--seed $(SEED)) $(if $(TRACE),--trace $(TRACE)) $(if $(COMPILED),--compiled)
@@ -82,7 +132,7 @@ speed: venv-dev
 	@$(PY) -m tests.sim --speed --compiled
 
 stories: venv-dev
-	@$(PY) -m tests.sim.stories.play --whole $(NAMES)
+	@$(PY) -m tests.sim.stories.play --exhaustive $(if $(SEED),--seed $(SEED)) $(NAMES)
 
 mutants: venv-dev
 	@$(PY) -m tests.mutants $(NAMES) $(if $(REFRESH),--refresh) $(if $(EVERY),--all-seeds)
@@ -108,7 +158,6 @@ fuzz: venv-fuzz
 	@$(PY) -m tests.fuzz --minutes $(or $(MINUTES),5) $(if $(TARGETS),$(TARGETS),--properties)
 
 torture: venv-dev
-	@requirements/debian.sh
 	@$(PY) -m tests.torture --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(if $(NODES),--nodes $(NODES))
 	@$(PY) -m tests.mounted.load --seconds $$(($(or $(MINUTES),10) * 60))
 

@@ -1,30 +1,48 @@
 #!/bin/sh
-# Installs the Debian packages that the live tests use, without starting their services. Without root it only lists what
-# is missing.
+# Installs the Debian packages that `make test-system` and `make test-full` need, without starting or enabling services.
+# With --check it installs nothing, and fails if something is missing.
 set -eu
+PATH=$PATH:/usr/sbin:/sbin
+
+# A program or a file, and its package.
+TOOLS="
+    systemctl:systemd ip:iproute2 nft:nftables ps:procps strace:strace fusermount3:fuse3 git:git gcc:gcc
+    /usr/include/stdio.h:libc6-dev /usr/include/qb/qbipcc.h:libqb-dev
+    /usr/share/doc/python3-venv:python3-venv /usr/share/doc/python3-dev:python3-dev
+    iptables:iptables ufw:ufw dbus-daemon:dbus-daemon firewalld:firewalld
+    mmdebstrap:mmdebstrap apt-ftparchive:apt-utils gpg:gpg gpg-agent:gpg-agent groff:groff-base
+    vim:vim nano:nano tmux:tmux rsync:rsync sqlite3:sqlite3 perl:perl
+    promtool:prometheus chromium:chromium qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
+    sshd:openssh-server ssh:openssh-client rrdcached:rrdcached
+    corosync:corosync corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd corosync-notifyd:corosync-notifyd
+    ha_cluster_exporter:prometheus-hacluster-exporter dlm_controld:dlm-controld ctdbd:ctdb
+    pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh
+"
+
+fail() {
+    echo "$1" >&2
+    exit 1
+}
+
 missing=
-# The second line has the programs that are tested on the mounted tree (tests/mounted/programs.py). firewalld would start
-# at once on a host with systemd, and change its firewall.
-[ -d /run/systemd/system ] || firewalld="dbus-daemon:dbus-daemon firewalld:firewalld"
-for pair in systemctl:systemd nft:nftables ip:iproute2 ps:procps strace:strace fusermount3:fuse3 iptables:iptables ufw:ufw \
-    ${firewalld:-} mmdebstrap:mmdebstrap apt-ftparchive:apt-utils vim:vim nano:nano tmux:tmux rsync:rsync git:git sqlite3:sqlite3 perl:perl \
-    promtool:prometheus chromium:chromium qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils \
-    sshd:openssh-server ssh:openssh-client corosync:corosync corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd \
-    rrdcached:rrdcached corosync-notifyd:corosync-notifyd ha_cluster_exporter:prometheus-hacluster-exporter \
-    pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh dlm_controld:dlm-controld ctdbd:ctdb; do
-    PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair#*:}"
+for pair in $TOOLS; do
+    tool=${pair%%:*}
+    case $tool in
+    /*) [ -e "$tool" ] ;;
+    *) command -v "$tool" >/dev/null ;;
+    esac || missing="$missing ${pair#*:}"
 done
-[ -e /usr/include/qb/qbipcc.h ] || missing="$missing libqb-dev"
-if [ "$(id -u)" -ne 0 ]; then
-    echo "not root: tests that need network namespaces or nft rules are skipped"
-    [ -z "$missing" ] || echo "not installed (apt install$missing):$missing"
-    exit 0
+
+if [ "${1:-}" = --check ]; then
+    [ -z "$missing" ] || fail "these Debian packages are missing:$missing
+install them with: sudo make test-deps"
+    [ "$(id -u)" = 0 ] || fail "only root can create namespaces and mounts: sudo make test-system"
+elif [ -z "$missing" ]; then
+    echo "all packages for the tests are installed"
+else
+    command -v apt-get >/dev/null || fail "this system has no apt: install its equivalents of$missing"
+    [ "$(id -u)" = 0 ] || fail "only root can install packages: sudo make test-deps"
+    echo "installing$missing"
+    # shellcheck disable=SC2086  a list of package names
+    "$(dirname "$0")/apt.sh" $missing
 fi
-[ -n "$missing" ] || exit 0
-if ! command -v apt-get >/dev/null 2>&1; then
-    echo "apt-get is missing: tests that need$missing are skipped"
-    exit 0
-fi
-echo "installing$missing"
-# shellcheck disable=SC2086  a list of package names
-"$(dirname "$0")/apt.sh" $missing || echo "could not install$missing: tests that need them are skipped"

@@ -95,8 +95,8 @@ PYTHON
 }
 
 install() { # install LOCK: only wheels, only with the hashes in the lock
-    "$venv/bin/python" -m pip install --quiet --quiet --no-input --disable-pip-version-check --no-warn-script-location \
-        --require-hashes --only-binary :all: -r "$1" ||
+    "$venv/bin/python" -m pip install --quiet --quiet --no-input --no-cache-dir --disable-pip-version-check \
+        --no-warn-script-location --require-hashes --only-binary :all: -r "$1" ||
         fail "could not install $1 into $venv: see above (the first run needs a package index)"
 }
 

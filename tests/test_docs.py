@@ -123,14 +123,16 @@ def test_commands_exist(page: Path) -> None:
 
 def test_targets_of_make_exist() -> None:
     """Every `make TARGET` on a page is a target of the Makefile."""
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
-    shown = {target for page in PAGES for target in re.findall(r"`make ([a-z]+)", page.read_text())}
+    targets = set(
+        re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text() + (ROOT / "tests/areas.mk").read_text(), re.M)
+    )
+    shown = {target for page in PAGES for target in re.findall(r"`make ([a-z-]+)", page.read_text())}
     assert shown <= targets
 
 
 def test_modules_that_make_runs_exist() -> None:
-    """Every `-m MODULE` in the Makefile is a module, or a package with a __main__."""
-    names = set(re.findall(r"\$\(PY\) -m ([\w.]+)", (ROOT / "Makefile").read_text()))
+    """Every `-m PACKAGE.MODULE` in the Makefile is a module, or a package with a __main__."""
+    names = set(re.findall(r"\$\(PY\) -m (\w+\.[\w.]+)", (ROOT / "Makefile").read_text()))
     files = {name: (ROOT / name.replace(".", "/")) for name in names}
     missing = {
         name

@@ -59,7 +59,7 @@ def test_answers_of_the_agent() -> None:
 
 def test_what_the_benchmark_needs_is_installed_with_its_peers() -> None:
     """On a new machine, `make bench-peers` also installs the programs that create the nodes' networks. So does `make
-    test`, because live tests create them in the same way."""
+    test-deps`, because live tests create them in the same way."""
     scripts = Path(__file__).resolve().parents[2] / "requirements"
     for program, package in networks.TOOLS.items():
         assert f"need {package} command -v {program}\n" in (scripts / "peers.sh").read_text()

@@ -19,7 +19,7 @@ from tests.harness.networks import left_behind
 
 PORT = 999
 LIBC = ctypes.CDLL(None, use_errno=True)
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+needs_root = pytest.mark.needs("root")
 SEND = "import socket, sys; s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.setsockopt(17, 103, 1400)"
 SEND += "; s.sendto(bytes(int(sys.argv[2])), (sys.argv[1], 999))"
 
@@ -54,7 +54,7 @@ def arrives(place: Place, link: int, size: int) -> bool:
 
 
 @needs_root
-@pytest.mark.live
+@pytest.mark.full
 def test_cut_and_heal(place: Place) -> None:
     """A cut affects one link only, and can be undone."""
     place.cut([(2, 1)], [0])
@@ -65,7 +65,7 @@ def test_cut_and_heal(place: Place) -> None:
 
 
 @needs_root
-@pytest.mark.live
+@pytest.mark.full
 def test_mtu_drops_in_silence(place: Place) -> None:
     """Packets above the MTU are lost silently, even if the kernel would segment them after the interface."""
     assert arrives(place, 0, 1400)
@@ -76,7 +76,7 @@ def test_mtu_drops_in_silence(place: Place) -> None:
 
 
 @needs_root
-@pytest.mark.live
+@pytest.mark.full
 def test_packets_count_as_the_kernel_cuts_them(place: Place) -> None:
     """A send call of ten segments counts as ten packets."""
     place.count()
@@ -87,7 +87,7 @@ def test_packets_count_as_the_kernel_cuts_them(place: Place) -> None:
 
 
 @needs_root
-@pytest.mark.live
+@pytest.mark.full
 def test_nothing_is_left(place: Place) -> None:
     """All namespaces are removed, and closing twice does no harm."""
     spaces = [Path("/run/netns", place.command(node)[3]) for node in place.ids]

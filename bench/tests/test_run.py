@@ -13,7 +13,7 @@ import pytest
 from bench import results
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live]
+pytestmark = [pytest.mark.full]
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -23,7 +23,6 @@ def start(*arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment)
 
 
-@pytest.mark.turn(4)
 def test_a_short_run_writes_what_it_prints(tmp_path: Path) -> None:
     """A short run writes its latencies, facts about the machine, and a line for the finished suite, even if the
     directory's path is too long for a socket."""
@@ -39,7 +38,6 @@ def test_a_short_run_writes_what_it_prints(tmp_path: Path) -> None:
     assert {row["subject"] for row in rows if row["suite"] == "latency" and "p50" in row} == {"clusterd"}
 
 
-@pytest.mark.turn(4)
 def test_nothing_is_left_after_an_interruption(tmp_path: Path) -> None:
     """After Ctrl-C all daemons, directories and networks are removed, and the exit status is 130."""
     run = start("idle", "--json", str(tmp_path / "out.jsonl"), "--dir", str(tmp_path))

@@ -114,6 +114,7 @@ def test_a_seed_determines_the_run() -> None:
     assert 0.5 < found.killed < 1.0  # seconds; at least the token timeout minus a hold, see docs/timing.md
 
 
+@pytest.mark.full
 def test_a_ring_holds_under_load_however_slow_its_hardware() -> None:
     """A ring survives load on slow hardware, where a datagram takes 1 ms to send: the window shrinks so that the token
     is not lost."""
@@ -131,7 +132,7 @@ def test_no_measured_join_is_outdated() -> None:
     assert all(views.merge(Join.decode(gathering._join(turn, ids), 0.0), votes, 0.0) for turn in range(9))
 
 
-@pytest.mark.turn(8)
+@pytest.mark.full
 def test_64_nodes_that_start_together_form_a_ring_on_slow_machines() -> None:
     """The joins of 64 nodes must not keep them so busy that paths go down. The limit is that of bench/budgets.py."""
     assert form(Setup(64, SLOW_MACHINE)) <= 5.0

@@ -132,7 +132,7 @@ class Fuzzing:
 def run_property_tests() -> bool:
     """Run the property tests of the whole suite with 100 times as many examples."""
     print("running the property tests with 100 times as many examples", flush=True)
-    command = [sys.executable, "-m", "pytest", "-n", "2", "-m", "not live", "--ignore=tests/sim", "-k", "not swarm"]
+    command = [sys.executable, "-m", "pytest", "-n", "2", "-m", "hypothesis", "--ignore=tests/sim"]
     long = {**os.environ, "HYPOTHESIS_PROFILE": "long"}
     return subprocess.run([*command, "--timeout", "7200", "tests"], cwd=ROOT, env=long, check=False).returncode == 0
 

@@ -42,7 +42,7 @@ def test_an_input_that_breaks_a_target_is_printed_and_kept(tmp_path: Path) -> No
     assert found.read_bytes().startswith(b"cu")
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_run_without_failures_succeeds(tmp_path: Path) -> None:
     """A run without failures exits with 0 and, if it was short, leaves no files."""
     done = _run(tmp_path, b"x")

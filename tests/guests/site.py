@@ -8,7 +8,6 @@ from __future__ import annotations
 import io
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -32,7 +31,7 @@ from tests.harness.processes import ROOT, start_process
 from tests.harness.waiting import wait_until
 
 NODES = (1, 2, 3)
-needs_qemu = pytest.mark.skipif(not (shutil.which(QEMU) and shutil.which("qemu-img")), reason="QEMU is not installed")
+needs_qemu = pytest.mark.needs(QEMU, "qemu-img")
 
 
 class Command:

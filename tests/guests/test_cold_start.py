@@ -7,7 +7,7 @@ import pytest
 from tests.guests.site import NODES, Site, needs_qemu
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=35)]
+pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def test_r240_guests_start_in_order_once_there_is_quorum(site: Site) -> None:

@@ -23,11 +23,9 @@ from tests.guests.wiretap import cut_transfers, needs_root
 from tests.harness.cluster import labs
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(12, seconds=5)
+pytestmark = [pytest.mark.full, needs_qemu]
 
 
-@seldom
 @pytest.mark.parametrize("part", ["qemu", "node"])
 def test_a_source_that_dies_while_memory_is_copied_leaves_the_guest_down(site: Site, part: str) -> None:
     """The guest starts again from its disk, as after a crash."""
@@ -43,7 +41,6 @@ def test_a_source_that_dies_while_memory_is_copied_leaves_the_guest_down(site: S
     site.wait_counting(vmid)
 
 
-@seldom
 def test_a_service_that_dies_before_it_commits_finishes_when_it_returns(site: Site) -> None:
     """Both services are killed while the target has everything. The target's returns first."""
     vmid = site.start_guest()
@@ -57,7 +54,6 @@ def test_a_service_that_dies_before_it_commits_finishes_when_it_returns(site: Si
     site.check_runs_only_on(vmid, TARGET)
 
 
-@seldom
 def test_a_start_on_the_rebooted_source_voids_a_late_commit(site: Site) -> None:
     vmid = site.start_guest()
     with migrating(site, vmid, "commit") as moving:
@@ -69,7 +65,6 @@ def test_a_start_on_the_rebooted_source_voids_a_late_commit(site: Site) -> None:
     assert site.owner(vmid) == "n1" and site.qemus(vmid) == [SOURCE]
 
 
-@seldom
 def test_a_target_that_hangs_before_it_commits_loses_the_guest(site: Site) -> None:
     vmid = site.start_guest()
     with migrating(site, vmid, "commit") as moving:
@@ -79,7 +74,6 @@ def test_a_target_that_hangs_before_it_commits_loses_the_guest(site: Site) -> No
     check_target_is_clean(site, vmid)
 
 
-@seldom
 def test_a_qemu_that_hangs_on_the_target_ends_the_pause(site: Site) -> None:
     """Its kernel still acknowledges the last blocks, so no connection fails."""
     vmid = site.start_guest()
@@ -92,7 +86,6 @@ def test_a_qemu_that_hangs_on_the_target_ends_the_pause(site: Site) -> None:
     check_target_is_clean(site, vmid)
 
 
-@seldom
 def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None:
     vmid = site.start_guest()
     with migrating(site, vmid, "commit") as moving:
@@ -109,7 +102,6 @@ def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None
     site.check_runs_only_on(vmid, winner)
 
 
-@seldom
 @needs_root
 @pytest.mark.parametrize("step", ["disks", "memory"])
 def test_a_cut_network_aborts_the_migration_while_the_guest_runs(site: Site, step: str) -> None:
@@ -121,7 +113,6 @@ def test_a_cut_network_aborts_the_migration_while_the_guest_runs(site: Site, ste
         check_target_is_clean(site, vmid)
 
 
-@seldom
 @needs_root
 def test_a_full_disk_on_the_target_aborts_the_migration(site: Site) -> None:
     vmid = site.start_guest(more=os.urandom(4 << 20))
@@ -135,7 +126,6 @@ def test_a_full_disk_on_the_target_aborts_the_migration(site: Site) -> None:
         subprocess.run(["umount", "--lazy", site.images(vmid, TARGET)], check=True)
 
 
-@seldom
 async def test_a_commit_and_a_take_back_at_the_same_time_have_one_winner(site: Site) -> None:
     vmid, winners = site.add_guest(), set()
     async with AsyncClient(site.cluster.lab.socket(1)) as one, AsyncClient(site.cluster.lab.socket(2)) as two:
@@ -161,7 +151,6 @@ async def test_a_commit_and_a_take_back_at_the_same_time_have_one_winner(site: S
     assert winners == {True, False}
 
 
-@seldom
 async def test_with_two_node_neither_half_decides(tmp_path: Path) -> None:
     """Both halves are quorate and accept writes, so both would win."""
     with labs(tmp_path) as make:

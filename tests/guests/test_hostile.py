@@ -27,8 +27,8 @@ def test_the_report_of_a_full_node_fits_into_a_status_value() -> None:
     assert len(report.encode()) <= 32 << 10 and decode_report(report.encode()).guests == guests
 
 
-@pytest.mark.live
-@pytest.mark.turn(12, seconds=3)
+@pytest.mark.full
+@pytest.mark.full
 @needs_qemu
 async def test_invalid_messages_are_dropped_or_refused(site: Site) -> None:
     async with AsyncClient(site.cluster.lab.socket(3)) as cluster, open_exchange(cluster) as exchange:

@@ -16,11 +16,10 @@ from tests.harness.waiting import wait_until
 from tests.live.install.test_installed import CTL, PROGRAM, join_cluster, package, provide_program  # noqa: F401
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     needs_qemu,
-    pytest.mark.turn(12, seconds=70),
     pytest.mark.timeout(300),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root installs for all users"),
+    pytest.mark.needs("root"),
 ]
 UNIT = "clusterd-guest@106.service"
 

@@ -8,9 +8,8 @@ import pytest
 
 from tests.guests.site import Site, needs_qemu
 from tests.guests.steps import SOURCE, TARGET, check_target_is_clean, migrating, start_for
-from tests.share import share
 
-pytestmark = [pytest.mark.live, needs_qemu]
+pytestmark = [pytest.mark.full, needs_qemu]
 FAULTS = [
     *(("qemu", TARGET, step, SOURCE) for step in ("disks", "memory", "switch", "commit")),
     *(("node", TARGET, step, SOURCE) for step in ("memory", "commit")),
@@ -24,7 +23,7 @@ FAULTS = [
 """The part that is killed, its node, the step, and the node on which the guest runs afterwards."""
 
 
-@pytest.mark.parametrize(("part", "node", "step", "winner"), share(FAULTS, 16))
+@pytest.mark.parametrize(("part", "node", "step", "winner"), FAULTS)
 def test_a_kill_loses_no_count(site: Site, part: str, node: int, step: str, winner: int) -> None:
     vmid = start_for(site, step)
     with migrating(site, vmid, step) as moving:

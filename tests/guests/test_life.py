@@ -16,8 +16,7 @@ from tests.guests.site import Site, needs_qemu
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(12, seconds=2)
+pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def test_a_guest_is_created_started_shut_down_and_destroyed(site: Site) -> None:
@@ -36,7 +35,6 @@ def test_a_guest_is_created_started_shut_down_and_destroyed(site: Site) -> None:
     assert site.volumes(vmid, 1) == [] and "no guest 100" in site.attempt("status", vmid).fails(7)
 
 
-@seldom
 def test_r173_the_console_follows_a_guest_and_passes_keys(site: Site) -> None:
     """A console on a third node shows every count across a migration. The key `q` switches this guest off."""
     vmid = site.start_guest(shared=True)
@@ -60,7 +58,6 @@ def test_r173_the_console_follows_a_guest_and_passes_keys(site: Site) -> None:
     assert shown == site.counts(vmid)[shown[0] - 1 :]
 
 
-@seldom
 def test_a_guest_runs_on_while_its_service_and_its_daemon_restart(site: Site) -> None:
     vmid = site.start_guest()
     process = site.qemu(vmid, 1)
@@ -79,7 +76,6 @@ def test_a_guest_runs_on_while_its_service_and_its_daemon_restart(site: Site) ->
     site.check_runs_only_on(vmid, 2)
 
 
-@seldom
 def test_without_quorum_guests_run_on_and_nothing_starts_or_moves(site: Site) -> None:
     running, stopped = site.start_guest(), site.add_guest()
     site.cluster.cut("1", "2,3")
@@ -92,7 +88,6 @@ def test_without_quorum_guests_run_on_and_nothing_starts_or_moves(site: Site) ->
     assert site.qemus(running) == site.qemus(stopped) == []
 
 
-@seldom
 def test_a_crash_of_qemu_is_reported_until_the_next_start(site: Site) -> None:
     vmid = site.start_guest()
     site.kill_qemu(vmid, 1)
@@ -102,7 +97,6 @@ def test_a_crash_of_qemu_is_reported_until_the_next_start(site: Site) -> None:
     assert site.report(1).troubles == []
 
 
-@seldom
 def test_reset_and_stop(site: Site) -> None:
     """After a reset, the guest boots again in the same QEMU."""
     vmid = site.start_guest()
@@ -116,7 +110,6 @@ def test_reset_and_stop(site: Site) -> None:
     assert site.run("stop", vmid)["changed"] and site.qemus(vmid) == []
 
 
-@seldom
 def test_a_guest_that_ignores_its_power_button(site: Site) -> None:
     vmid = site.add_guest()
     deaf = counter_disk().replace(bytes.fromhex("f6c401"), bytes.fromhex("f6c400"))  # tests no bit of the ACPI status
@@ -128,7 +121,6 @@ def test_a_guest_that_ignores_its_power_button(site: Site) -> None:
     assert site.qemus(vmid) == []
 
 
-@seldom
 def test_a_guest_whose_file_has_gone_is_ended(site: Site) -> None:
     """One whose file is missing for a moment, as with some editors, is not."""
     moved, removed, edited = (site.start_guest() for _ in range(3))
@@ -144,7 +136,6 @@ def test_a_guest_whose_file_has_gone_is_ended(site: Site) -> None:
     site.check_runs_only_on(edited, 1)
 
 
-@seldom
 @pytest.mark.parametrize(
     "keys",
     [
@@ -172,7 +163,6 @@ def test_the_hardware_of_proxmox_files_boots_and_migrates(site: Site, keys: dict
     site.check_runs_only_on(vmid, 2)
 
 
-@seldom
 def test_a_file_that_cannot_work_is_refused_with_its_key(site: Site) -> None:
     assert "hostpci0: this key is not supported" in site.attempt("start", site.add_guest(hostpci0="01:00")).fails(2)
     assert "machine: this host's QEMU lacks" in site.attempt("start", site.add_guest(machine="pc-q35-99.0")).fails(2)
@@ -180,7 +170,6 @@ def test_a_file_that_cannot_work_is_refused_with_its_key(site: Site) -> None:
     assert "lock: backup" in site.attempt("start", site.add_guest(lock="backup")).fails(6)
 
 
-@seldom
 def test_an_image_is_imported_unless_it_refers_to_other_files(site: Site, tmp_path: Path) -> None:
     (tmp_path / "base.raw").write_bytes(counter_disk() + b"more")
     linked = [
@@ -203,7 +192,6 @@ def test_an_image_is_imported_unless_it_refers_to_other_files(site: Site, tmp_pa
     site.run("destroy", vmid, "--yes")
 
 
-@seldom
 def test_r242_simultaneous_commands_get_different_numbers(site: Site) -> None:
     commands = [site.begin(word, node=node) for node in (1, 2, 3) for word in ("next-id", "create")]
     assert sorted(command.succeeds()["id"] for command in commands) == list(range(100, 106))
@@ -212,7 +200,6 @@ def test_r242_simultaneous_commands_get_different_numbers(site: Site) -> None:
     assert f"guest {reserved} exists already" in site.attempt("create", reserved, node=1).fails(6)
 
 
-@seldom
 def test_r246_the_range_of_numbers_is_not_a_limit(site: Site) -> None:
     site.put("datacenter.cfg", "next-id: lower=7000,upper=7002\n")
     assert [site.run("next-id", "--dry-run")["id"], site.run("create")["id"], site.run("next-id")["id"]] == [
@@ -224,7 +211,6 @@ def test_r246_the_range_of_numbers_is_not_a_limit(site: Site) -> None:
     assert site.run("create", 200)["id"] == 200
 
 
-@seldom
 def test_qm_has_the_words_of_proxmox(site: Site) -> None:
     def qm(line: str) -> tuple[int, str]:
         environment = {**os.environ, "CLUSTERD_SOCKET": site.cluster.lab.socket(1)}
@@ -241,7 +227,6 @@ def test_qm_has_the_words_of_proxmox(site: Site) -> None:
     assert qm("migrate 106")[1] == "400 not enough arguments\nqm migrate <vmid> <target> [OPTIONS]\n"
 
 
-@seldom
 def test_we_stand_back_where_proxmox_manages_the_guests(site: Site) -> None:
     """Its pvestatd runs on one node. Neither a command nor a boot starts a guest on any node."""
     vmid = site.add_guest(onboot=1)
@@ -258,7 +243,6 @@ def test_we_stand_back_where_proxmox_manages_the_guests(site: Site) -> None:
     site.wait_counting(vmid)
 
 
-@seldom
 def test_a_repeated_command_changes_nothing(site: Site) -> None:
     vmid = site.add_guest(shared=True, direct=True)
     for words in (["start"], ["migrate", "n2", "--online"], ["protect"], ["unprotect"], ["shutdown"], ["stop"]):

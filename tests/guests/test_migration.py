@@ -16,8 +16,7 @@ from tests.guests.site import Site, needs_qemu
 from tests.guests.wiretap import needs_root, wiretap
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(12, seconds=2)
+pytestmark = [pytest.mark.full, needs_qemu]
 SECRET = b"a secret on the disk. " * 512 * 8
 
 
@@ -40,7 +39,6 @@ def test_r247_a_running_guest_moves_with_its_local_disks(site: Site) -> None:
     assert not list(site.folder.glob("n?/guests/run/*/keys/*"))
 
 
-@seldom
 @pytest.mark.parametrize("shared", [True, False], ids=["shared", "local"])
 def test_r248_a_stopped_guest_moves_and_continues(site: Site, shared: bool) -> None:
     vmid = site.start_guest(shared=shared)
@@ -52,7 +50,6 @@ def test_r248_a_stopped_guest_moves_and_continues(site: Site, shared: bool) -> N
     site.check_runs_only_on(vmid, 2)
 
 
-@seldom
 @needs_root
 def test_r249_memory_is_encrypted_unless_the_type_is_insecure(site: Site) -> None:
     """The wire shows the guest's program only if it is insecure, and never the content of its disk."""
@@ -66,7 +63,6 @@ def test_r249_memory_is_encrypted_unless_the_type_is_insecure(site: Site) -> Non
         site.check_runs_only_on(vmid, node)
 
 
-@seldom
 @needs_root
 def test_r253_the_network_is_that_of_the_cluster_of_the_file_or_of_the_command(site: Site) -> None:
     vmid, base = site.start_guest(), site.cluster.lab.base
@@ -81,7 +77,6 @@ def test_r253_the_network_is_that_of_the_cluster_of_the_file_or_of_the_command(s
     site.check_runs_only_on(vmid, 2)
 
 
-@seldom
 def test_r175_a_node_is_drained_with_several_migrations_at_once(site: Site) -> None:
     """A guest that cannot move stays, and does not stop the others."""
     running = [site.start_guest(shared=shared) for shared in (True, False)]
@@ -99,7 +94,6 @@ def test_r175_a_node_is_drained_with_several_migrations_at_once(site: Site) -> N
     assert all(row["node"] in ("n1", "n3") for row in site.run("drain", "n2", "--dry-run")["guests"])
 
 
-@seldom
 def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
     """At 2 MiB/s, the 512 KiB that it changes all the time need a quarter of a second.
 
@@ -113,7 +107,6 @@ def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
     site.check_runs_only_on(vmid, 2)
 
 
-@seldom
 def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
     vmid = site.start_guest(more=os.urandom(8 << 20))
     moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 512)
@@ -127,7 +120,6 @@ def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
     wait_until(lambda: site.volumes(vmid, 2) == [], "no leftovers")
 
 
-@seldom
 def test_a_wrong_key_and_a_stranger_are_refused(site: Site, tmp_path: Path) -> None:
     """Neither disturbs the migration."""
     vmid, address = site.start_guest(), f"127.{site.cluster.lab.base}.0.2"
@@ -148,7 +140,6 @@ def test_a_wrong_key_and_a_stranger_are_refused(site: Site, tmp_path: Path) -> N
     site.check_runs_only_on(vmid, 2)
 
 
-@seldom
 def test_what_the_target_lacks_is_found_before_anything_is_copied(site: Site) -> None:
     vmid = site.add_guest()
     site.put("storage.cfg", "dir: local\n\tpath /var/lib/vz\n\tnodes n1,n3\n")
@@ -159,7 +150,6 @@ def test_what_the_target_lacks_is_found_before_anything_is_copied(site: Site) ->
     site.attempt("migrate", vmid, "n9").fails(7)
 
 
-@seldom
 def test_an_old_volume_on_the_target_is_kept(site: Site) -> None:
     vmid = site.add_guest()
     site.images(vmid, 2).mkdir(parents=True)
@@ -168,7 +158,6 @@ def test_an_old_volume_on_the_target_is_kept(site: Site) -> None:
     assert Path(warning.rpartition(": ")[2]).read_bytes() == b"only here"
 
 
-@seldom
 def test_an_edit_during_a_migration_keeps_the_guest_on_its_node(site: Site) -> None:
     vmid = site.start_guest()
     with site.holding(2, "commit") as reached:
@@ -179,7 +168,6 @@ def test_an_edit_during_a_migration_keeps_the_guest_on_its_node(site: Site) -> N
     site.check_runs_only_on(vmid, 1)
 
 
-@seldom
 def test_a_shared_storage_that_is_not_marked_as_such_is_not_emptied(site: Site) -> None:
     """The target would rename the running guest's disk, and the source would remove the new one."""
     vmid = site.start_guest()

@@ -12,7 +12,7 @@ from tests.guests.site import Site, needs_qemu
 from tests.harness.pages import Pages, accessibility_faults
 from tests.live.conftest import browser  # noqa: F401
 
-pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=25), pytest.mark.usefixtures("browser")]
+pytestmark = [pytest.mark.full, needs_qemu, pytest.mark.usefixtures("browser")]
 
 
 @pytest.fixture

@@ -11,8 +11,7 @@ from guests.config.guest_file import guest_path
 from tests.guests.site import Site, needs_qemu
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, needs_qemu]
-seldom = pytest.mark.turn(12, seconds=5)
+pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def lose(site: Site, node: int = 1) -> None:
@@ -32,7 +31,6 @@ def first_count_of_last_start(site: Site, vmid: int) -> int:
     return int(max(site.folder.glob(f"consoles/{vmid}.*")).read_bytes().split()[0])
 
 
-@seldom
 def test_a_guest_is_taken_only_from_a_node_that_is_off(site: Site) -> None:
     shared, local = site.start_guest(shared=True, direct=True), site.add_guest()
     assert "n1 is online" in site.attempt("take", shared, "--from", "n1", "--yes").fails(6)
@@ -47,7 +45,6 @@ def test_a_guest_is_taken_only_from_a_node_that_is_off(site: Site) -> None:
     assert site.qemus(shared) == [2] and first_count_of_last_start(site, shared) - last in (1, 2)
 
 
-@seldom
 def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(site: Site) -> None:
     """The command says so. When the node returns, it kills its copy."""
     vmid = site.start_guest(shared=True, direct=True)
@@ -60,7 +57,6 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
     site.run("start", vmid)
 
 
-@seldom
 def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site) -> None:
     """Its service is dead too, so only the guard acts. An ordinary guest runs on."""
     vmid, ordinary = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
@@ -78,7 +74,6 @@ def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site)
     site.check_runs_only_on(ordinary, 1)
 
 
-@seldom
 def test_a_short_outage_only_pauses_a_protected_guest(site: Site) -> None:
     """The protection moves with the guest."""
     vmid = site.start_guest(2, shared=True, direct=True)
@@ -94,7 +89,6 @@ def test_a_short_outage_only_pauses_a_protected_guest(site: Site) -> None:
     site.wait_counting(vmid)
 
 
-@seldom
 def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site: Site) -> None:
     crashing, stopped = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
     for vmid in (crashing, stopped):
@@ -109,7 +103,6 @@ def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site:
     assert site.owner(stopped) == "n1" and site.qemus(stopped) == []
 
 
-@seldom
 def test_protection_is_refused_with_every_missing_condition(site: Site) -> None:
     vmid = site.add_guest(virtio1="shared:1/more.raw,cache=writeback")
     refusal = site.attempt("protect", vmid).fails(6)
@@ -119,7 +112,6 @@ def test_protection_is_refused_with_every_missing_condition(site: Site) -> None:
     assert site.run("status", vmid)["patience_s"] is None
 
 
-@seldom
 def test_r176_only_changed_blocks_are_copied_also_after_a_restart(site: Site) -> None:
     content = os.urandom(4 << 20)
     vmid = site.start_guest(form="qcow2", more=content)
@@ -140,7 +132,6 @@ def test_r176_only_changed_blocks_are_copied_also_after_a_restart(site: Site) ->
     assert site.volumes(vmid, 2) == [] and site.run("status", vmid)["copies"] == []
 
 
-@seldom
 def test_a_stopped_raw_disk_is_copied_again_only_if_it_has_changed(site: Site) -> None:
     vmid = site.add_guest(more=os.urandom(1 << 20))
     disk = site.images(vmid, 1) / f"vm-{vmid}-disk-0.raw"
@@ -151,7 +142,6 @@ def test_a_stopped_raw_disk_is_copied_again_only_if_it_has_changed(site: Site) -
     assert (site.images(vmid, 2) / f"{disk.name}.copy").read_bytes()[:516] == counter
 
 
-@seldom
 def test_r084_the_direction_turns_with_a_migration(site: Site) -> None:
     """The old disks become the copy, so only changes follow, by the schedule."""
     vmid = site.start_guest(more=(content := os.urandom(1 << 20)))
@@ -172,7 +162,6 @@ def test_r084_the_direction_turns_with_a_migration(site: Site) -> None:
     assert site.volumes(vmid, 1) == site.volumes(vmid, 2) == []
 
 
-@seldom
 def test_a_copy_is_used_only_after_its_age_was_confirmed(site: Site) -> None:
     """The automatic restart only offers it. The returning node keeps its newer disk, and gets a copy."""
     vmid = site.start_guest()
@@ -191,7 +180,6 @@ def test_a_copy_is_used_only_after_its_age_was_confirmed(site: Site) -> None:
     assert site.volumes(vmid, 1) == [f"vm-{vmid}-disk-0.raw", f"vm-{vmid}-disk-0.raw.copy"]
 
 
-@seldom
 @pytest.mark.parametrize(("node", "point", "is_new"), [(1, "mirrored", False), (2, "merge", True)])
 def test_an_interrupted_update_leaves_the_old_copy_or_the_new_one(
     site: Site, node: int, point: str, is_new: bool
@@ -213,7 +201,6 @@ def test_an_interrupted_update_leaves_the_old_copy_or_the_new_one(
     assert site.volumes(vmid, 2) == [f"vm-{vmid}-disk-0.qcow2"]
 
 
-@seldom
 def test_a_job_for_a_node_that_is_gone_is_reported_and_can_be_removed(site: Site) -> None:
     vmid = site.add_guest()
     site.put("replication.cfg", f"local: {vmid}-0\n\ttarget old\n")
@@ -223,7 +210,6 @@ def test_a_job_for_a_node_that_is_gone_is_reported_and_can_be_removed(site: Site
     assert site.read(guest_path("n1", vmid))
 
 
-@seldom
 def test_taking_a_guest_on_a_shared_block_device_warns_that_two_may_run(site: Site) -> None:
     """A stand-in lists the volume, because this machine may have no LVM."""
     (lvm := site.folder / "bin/lvm").write_text("#!/bin/sh\necho vm-1-disk-0\n")

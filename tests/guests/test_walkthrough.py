@@ -16,7 +16,7 @@ from tests.guests.site import needs_qemu
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, needs_qemu, pytest.mark.turn(12, seconds=10)]
+pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path) -> None:

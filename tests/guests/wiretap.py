@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -13,7 +12,7 @@ import pytest
 
 from guests.service.channels import PORTS
 
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can see or drop packets")
+needs_root = pytest.mark.needs("root")
 _SO_RCVBUFFORCE, _ETH_P_IP = 33, 0x0800
 
 

@@ -23,8 +23,6 @@ service.start(node_paths(None, None, "/run/clusterd/clusterd.sock"))
 """A script that starts the services as a boot does."""
 PATIENCE = 10.0
 """Seconds within which a joining host must become a member."""
-SHARE = 6
-"""Each test run interrupts the commands only after every SHARE-th step (tests/share.py)."""
 CUTTING = f"{ROOT}/tests/harness/cutting:{ROOT}"
 
 

@@ -16,6 +16,8 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tests.harness.cluster import Cluster, labs
 from tests.harness.processes import ROOT, start_process
 from tests.harness.units import unit_command, write_program
@@ -23,17 +25,8 @@ from tests.harness.waiting import PATIENCE, wait_until
 
 SETTINGS = "totem.token=2000", "uidgid.gid=www-data"
 """A longer timeout than the default, so that no node is excluded while these tests load the machine, and a group."""
-
-
-def missing_requirement() -> str:
-    """Return why nothing can be mounted here, or an empty string."""
-    if not (ROOT / "clusterd" / "mount" / "__main__.py").exists():
-        return "clusterd/mount is not part of this tree"
-    if not os.access("/dev/fuse", os.R_OK | os.W_OK):
-        return "/dev/fuse does not exist, or this user may not use it"
-    if os.geteuid() != 0:
-        return "these tests need root, to mount for all users and to act as other users"
-    return ""
+ON_MOUNTS = [pytest.mark.full, pytest.mark.needs("root"), pytest.mark.hardware("FUSE")]
+"""The markers of a test on mounts. Only root can mount for all users, and act as other users."""
 
 
 class Mount:

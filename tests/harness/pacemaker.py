@@ -5,18 +5,17 @@ The fence device exists on these hosts alone. It never touches a machine, and no
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 from xml.etree import ElementTree
 
+import pytest
+
 from tests.harness.hosts import NamespaceHost
 from tests.harness.waiting import wait_until
 
-PROGRAMS = {"pacemakerd": "pacemaker", "crm_mon": "pacemaker-cli-utils", "pcs": "pcs", "crm": "crmsh"}
-"""Required programs, with their Debian packages."""
+needs_pacemaker = pytest.mark.needs("root", "pacemakerd", "crm_mon", "pcs", "crm")
 _AGENT = """#!/bin/sh
 action=reboot node=
 while read -r line; do
@@ -64,14 +63,6 @@ _CIB = """<cib crm_feature_set="3.0.14" validate-with="pacemaker-3.0" admin_epoc
 <status/>
 </cib>
 """
-
-
-def missing() -> str:
-    """Return the reason why Pacemaker cannot run, or ""."""
-    if os.geteuid() != 0:
-        return "hosts of their own need root"
-    absent = [package for program, package in PROGRAMS.items() if shutil.which(program) is None]
-    return f"not installed: {', '.join(absent)}" if absent else ""
 
 
 class Pacemaker:

@@ -58,7 +58,7 @@ def chromium(start: Sequence[str] = ()) -> Iterator[Browser]:
     """
     program = shutil.which("chromium")
     if program is None:
-        pytest.skip("chromium is not installed")
+        pytest.skip("needs chromium: run `make test-deps` as root")
     with tempfile.TemporaryDirectory() as folder:
         if start:
             script = Path(folder, "chromium")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.mounts import Nodes, Watchdog, missing_requirement, mounted_cluster
+from tests.harness.mounts import ON_MOUNTS, Nodes, Watchdog, mounted_cluster
 from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places
 
@@ -18,8 +18,6 @@ _numbers = itertools.count()
 
 @pytest.fixture(scope="session")
 def nodes_of_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
-    if reason := missing_requirement():
-        pytest.skip(reason)
     with mounted_cluster(tmp_path_factory.mktemp("mounted"), 3) as nodes:
         yield nodes
 
@@ -48,7 +46,7 @@ def mounts(nodes: Nodes) -> Places:
     return nodes[1] / name, nodes[2] / name, nodes[3] / name
 
 
-@pytest.fixture(params=["disk", pytest.param("mounts", marks=pytest.mark.live)])
+@pytest.fixture(params=["disk", pytest.param("mounts", marks=ON_MOUNTS)])
 def places(request: pytest.FixtureRequest, tmp_path: Path) -> Places:
     """Return the same as `mounts` or, to test guarantees that disks also give, one directory on a disk three times."""
     if request.param == "disk":

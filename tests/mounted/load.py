@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import multiprocessing
+import os
 import random
 import shutil
 import signal
@@ -26,7 +27,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.harness.mounts import Nodes, Watchdog, missing_requirement, mounted_cluster
+from tests.harness.mounts import Nodes, Watchdog, mounted_cluster
 from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.call_classifier import CallClassifier
@@ -220,8 +221,8 @@ def main() -> int:
         rules = DISK if options.disk else MOUNT
         problems, counts = run(options.directories, options.seconds, options.seed, rules)
         shutil.rmtree(options.directories[0] / ROOT)
-    elif reason := missing_requirement():
-        print(f"cannot mount: {reason}", file=sys.stderr)
+    elif os.geteuid() != 0 or not Path("/dev/fuse").exists():
+        print("cannot mount: this needs root and /dev/fuse", file=sys.stderr)
         return 2
     else:
         with tempfile.TemporaryDirectory() as directory, mounted_cluster(Path(directory), 3) as nodes:

@@ -7,7 +7,6 @@ from outside.
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,10 +25,6 @@ class Program:
     name: str
     needs: str
     script: str
-
-    def missing_command(self) -> str:
-        """Return the first command that is not installed, or an empty string."""
-        return next((name for name in self.needs.split() if shutil.which(name) is None), "")
 
 
 @dataclass(frozen=True)

@@ -8,10 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.harness.mounts import ON_MOUNTS
 from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places, append, reading_all, wait_for_file
 
-pytestmark = pytest.mark.live
+pytestmark = ON_MOUNTS
 
 
 @pytest.mark.parametrize("end", ["close", "fsync"])

@@ -25,7 +25,6 @@ from tests.mounted.concurrency import (
     wait_for_file,
     wait_for_names,
 )
-from tests.share import whole
 
 
 def test_only_one_node_creates_a_file(places: Places) -> None:
@@ -142,7 +141,7 @@ def test_changes_appear_although_everything_is_being_read(places: Places) -> Non
     """The kernel's caches of names, sizes and contents are updated even if everything is read during the changes."""
     first, second, third = places
     with reading_all(second, second, third):
-        for number in range(60 if whole() else 20):
+        for number in range(60):
             made = first / str(number)
             tree.make(made, {"replaced": b"old", "longer": b"old", "shorter": b"older", "removed": b"old", "same": b""})
             tree.make(made, {"replaced": b"new", "longer": b"older", "shorter": b"old"})
@@ -175,7 +174,9 @@ def test_an_open_file_can_still_be_read(places: Places, gone: str) -> None:
             wait_for_names(directory, "new" if gone.startswith("removed") else "file")
 
 
-@pytest.mark.live
+@pytest.mark.full
+@pytest.mark.needs("root")
+@pytest.mark.hardware("FUSE")
 @pytest.mark.parametrize("user", ["root", "nobody"])
 def test_an_open_directory_can_still_be_queried(mounts: Places, user: str) -> None:
     """Programs of every user can query a directory that they have open after another node has removed it."""
@@ -234,6 +235,7 @@ def test_a_renamed_directory_keeps_its_users(places: Places) -> None:
     assert not (second / "old").exists()
 
 
+@pytest.mark.full
 def test_writes_follow_a_renamed_file(mounts: Places) -> None:
     """If another node renames a file that is being written, no second file with the old name appears."""
     first, second, _ = mounts

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.mounts import Nodes
+from tests.harness.mounts import ON_MOUNTS, Nodes
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = ON_MOUNTS
 EDIT = "sed -i 's/config_version: .*/config_version: {}/' {}"
 WAYS = {
     "an edited copy is renamed": f"cp corosync.conf corosync.conf.new; {EDIT.format('{0}', 'corosync.conf.new')}; "

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.mounts import Nodes
+from tests.harness.mounts import ON_MOUNTS, Nodes
 from tests.harness.waiting import wait_until
 from tests.mounted.calls import Call, outcome, space, write_all
 from tests.mounted.concurrency import wait_for_file
 
-pytestmark = [pytest.mark.live, pytest.mark.alone]
+pytestmark = [*ON_MOUNTS, pytest.mark.alone]
 MIB = 1 << 20
 TREE_MIB = 128  # the default capacity of the tree
 
@@ -83,7 +83,6 @@ def test_a_file_that_is_open_when_quorum_is_lost_does_not_change(nodes: Nodes) -
     assert (nodes[1] / "file").read_bytes() == b"old"
 
 
-@pytest.mark.turn(2)
 def test_a_full_tree(nodes: Nodes) -> None:
     """A write to a full tree fails with ENOSPC without leaving a partial file. Deleting files makes room."""
     directory = nodes[1] / "filling"

@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.mounts import Nodes
+from tests.harness.mounts import ON_MOUNTS, Nodes
 from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.calls import outcome
 from tests.mounted.concurrency import is_first, run_on_all, wait_for_file
 
-pytestmark = pytest.mark.live
+pytestmark = ON_MOUNTS
 HERE, THERE, LXC = "nodes/n1/qemu-server", "nodes/n2/qemu-server", "nodes/n1/lxc"
 _numbers = itertools.count(1000)
 

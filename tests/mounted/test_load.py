@@ -46,7 +46,7 @@ def test_every_fault_is_found(faulty: type[FaultyFiles], tmp_path: Path) -> None
     print(problems[0])
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_several_processes_run_at_once(tmp_path: Path) -> None:
     """The load finds no violation if its workers run in several processes on one disk."""
     problems, counts = run([tmp_path] * 2, 2.0, 1, DISK)
@@ -54,8 +54,9 @@ def test_several_processes_run_at_once(tmp_path: Path) -> None:
     assert counts["read shared"] and counts["Edit"]
 
 
-@pytest.mark.turn(2, seconds=25)
-@pytest.mark.live
+@pytest.mark.full
+@pytest.mark.needs("root")
+@pytest.mark.hardware("FUSE")
 @pytest.mark.alone
 def test_mounts_keep_their_guarantees_while_processes_are_killed(nodes_of_session: Nodes) -> None:
     """Mounts keep their guarantees while daemons and mounts are killed for 20 seconds."""

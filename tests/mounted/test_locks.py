@@ -7,11 +7,11 @@ import os
 
 import pytest
 
-from tests.harness.mounts import Nodes
+from tests.harness.mounts import ON_MOUNTS, Nodes
 from tests.harness.waiting import wait_until
 from tests.mounted.calls import outcome
 
-pytestmark = [pytest.mark.live, pytest.mark.alone]
+pytestmark = [*ON_MOUNTS, pytest.mark.alone]
 
 
 @pytest.fixture
@@ -44,7 +44,6 @@ def test_a_request_to_release_an_expired_lock_keeps_a_valid_one(locks: Nodes) ->
     lock.rmdir()
 
 
-@pytest.mark.turn(2)
 def test_a_lock_released_without_quorum_is_free_once_quorum_returns(locks: Nodes) -> None:
     """Releasing a lock without quorum fails with EROFS, but takes effect as soon as there is quorum."""
     lock = locks[1] / "priv/lock/stuck"
@@ -57,7 +56,6 @@ def test_a_lock_released_without_quorum_is_free_once_quorum_returns(locks: Nodes
     wait_until(lambda: not (locks[2] / "priv/lock/stuck").exists(), "the lock is free")
 
 
-@pytest.mark.turn(2)
 def test_another_nodes_lock_cannot_be_released_without_quorum(locks: Nodes) -> None:
     """An attempt to release another node's lock without quorum never takes effect."""
     (locks[2] / "priv/lock/theirs").mkdir()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -10,40 +11,40 @@ import pytest
 from tests.mounted.concurrency import Places, wait_for_contents
 from tests.mounted.programs import PROGRAMS, REFUSED, Program, RefusedProgram, run
 from tests.mounted.tree import contents, difference
-from tests.share import share
+
+pytestmark = pytest.mark.full
 
 
-def run_or_skip(program: Program, directory: Path, out: Path) -> subprocess.CompletedProcess[str]:
-    """Run a program, or skip the test if it is not installed."""
-    if missing := program.missing_command():
-        pytest.skip(f"{missing} is not installed (requirements/debian.sh)")
+def cases(programs: Iterable[Program]) -> list[object]:
+    return [pytest.param(one, id=one.name, marks=pytest.mark.needs(*one.needs.split())) for one in programs]
+
+
+def run_in(program: Program, directory: Path, out: Path) -> subprocess.CompletedProcess[str]:
     directory.mkdir(exist_ok=True)
     return run(program, directory, out)
 
 
-@pytest.mark.parametrize("program", [*PROGRAMS, *REFUSED], ids=lambda program: program.name)
+@pytest.mark.parametrize("program", cases([*PROGRAMS, *REFUSED]))
 def test_a_program_on_a_disk(program: Program, tmp_path: Path) -> None:
     """Every program succeeds on a disk, so that a failure on a mount is caused by the mount."""
-    ended = run_or_skip(program, tmp_path / "disk", tmp_path / "out")
+    ended = run_in(program, tmp_path / "disk", tmp_path / "out")
     assert ended.returncode == 0, f"{program.name}:\n{ended.stdout}{ended.stderr}"
 
 
-@pytest.mark.live
-@pytest.mark.parametrize("program", share(PROGRAMS, 2), ids=lambda program: program.name)
+@pytest.mark.parametrize("program", cases(PROGRAMS))
 def test_a_program_on_the_mount(program: Program, mounts: Places, tmp_path: Path) -> None:
     """A program prints the same text and leaves the same files on a mount as on a disk."""
-    disk = run_or_skip(program, tmp_path / "disk", tmp_path / "out")
-    mount = run_or_skip(program, mounts[0], tmp_path / "out2")
+    disk = run_in(program, tmp_path / "disk", tmp_path / "out")
+    mount = run_in(program, mounts[0], tmp_path / "out2")
     assert mount.returncode == 0, f"{program.name}:\n{mount.stdout}{mount.stderr}"
     assert mount.stdout == disk.stdout
     check_files(program, mounts, contents(tmp_path / "disk"))
 
 
-@pytest.mark.live
-@pytest.mark.parametrize("program", REFUSED, ids=lambda program: program.name)
+@pytest.mark.parametrize("program", cases(REFUSED))
 def test_a_refused_program_leaves_no_partial_files(program: RefusedProgram, mounts: Places, tmp_path: Path) -> None:
     """A program that the mount refuses fails with the reason and leaves no incomplete files."""
-    ended = run_or_skip(program, mounts[0], tmp_path / "out")
+    ended = run_in(program, mounts[0], tmp_path / "out")
     assert ended.returncode != 0, f"{program.name} should have been refused:\n{ended.stdout}"
     assert program.message in ended.stderr
     check_files(program, mounts, program.left)

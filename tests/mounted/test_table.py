@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.mounts import Nodes, Watchdog
+from tests.harness.mounts import ON_MOUNTS, Nodes, Watchdog
 from tests.harness.waiting import wait_until
 from tests.mounted import tree
 from tests.mounted.calls import outcome
@@ -15,7 +15,7 @@ from tests.mounted.concurrency import wait_for_contents
 from tests.mounted.row_checks import check_row, describe_outcome, expected_contents
 from tests.mounted.table import ORDINARY, ROOT, ROOT_FILES, ROW_FILES, STATES, Row
 
-pytestmark = pytest.mark.live
+pytestmark = ON_MOUNTS
 _numbers = itertools.count()
 
 

@@ -7,7 +7,6 @@ seeds until one detects it. That seed then runs without the mutant, and must pas
 --control:   run only these seeds, without mutants. All must pass.
 --all-seeds: continue to the end of the range.
 --refresh:   write the seeds found to tests/mutants/known.txt.
---parts 3:   run only a third of the mutants, depending on the commit.
 
 The exit code is 0 only if every mutant is detected.
 """
@@ -19,16 +18,12 @@ import sys
 import time
 
 from tests.mutants import runs
-from tests.share import share
 
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants", description=__doc__.splitlines()[0])
     parser.add_argument("names", nargs="*", metavar="NAME", help="names of mutants (default: all)")
     parser.add_argument("--known", action="store_true", help="first run the seed known to detect each mutant")
-    parser.add_argument(
-        "--parts", type=int, default=1, metavar="N", help="run only one in N mutants, depending on the commit"
-    )
     parser.add_argument("--control", action="store_true", help="run the known seeds without mutants; all must pass")
     parser.add_argument("--all-seeds", action="store_true", help="run the whole range of seeds for each mutant")
     parser.add_argument("--refresh", action="store_true", help="write the seeds found to known.txt")
@@ -41,7 +36,6 @@ def main(arguments: list[str] | None = None) -> int:
     if unknown:
         parser.error(f"unknown mutants: {', '.join(unknown)}")
     chosen = [mutant for mutant in every if not options.names or mutant.name in options.names]
-    chosen = list(share(chosen, options.parts))
     if options.list:
         for mutant in chosen:
             print(runs.row(mutant))

@@ -43,7 +43,7 @@ def test_a_missing_text_is_refused() -> None:
         patched(Mutant("none", "cfs/log/log.py", "no such text", "", "S1", "None."))
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_harmless_change_is_not_detected() -> None:
     """A change without effect is not reported as a broken promise."""
     old, new = "KEPT_EPOCHS,\n", "KEPT_EPOCHS,  # as it was\n"

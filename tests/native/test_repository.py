@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,9 +10,7 @@ import pytest
 
 from native.copies import ROOT
 
-pytestmark = pytest.mark.skipif(
-    not all(map(shutil.which, ("apt-ftparchive", "gpg", "dpkg-deb"))), reason="needs apt-ftparchive, gpg and dpkg-deb"
-)
+pytestmark = [pytest.mark.system, pytest.mark.needs("apt-ftparchive", "gpg", "dpkg-deb")]
 
 
 def pack(folder: Path, version: str) -> None:

@@ -28,7 +28,7 @@ def translate_all(folder: Path) -> None:
         build._compile(shortest, made[0].include_dirs)
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_selected_sources_can_be_compiled(tmp_path: Path) -> None:
     """mypyc translates all selected sources, which takes half a minute; compiling everything would take minutes.

@@ -10,6 +10,8 @@ from pathlib import Path
 from sysconfig import get_config_var
 from zipfile import ZipFile
 
+import pytest
+
 from clusterd import __version__
 from native.copies import ROOT
 from native.product import link_data
@@ -26,6 +28,7 @@ def copy_of(place: Path, *names: str) -> Path:
     return place
 
 
+@pytest.mark.full
 def test_the_wheel_has_the_libraries_and_the_sources(tmp_path: Path) -> None:
     """The wheel contains all libraries and sources, and its name includes the Python version."""
     library, shared = f"transport/replay{SUFFIX}", f"1a2b__mypyc{SUFFIX}"
@@ -38,6 +41,7 @@ def test_the_wheel_has_the_libraries_and_the_sources(tmp_path: Path) -> None:
     assert "clusterd/systemd/clusterd.service" in held  # required by `clusterctl install`
 
 
+@pytest.mark.full
 def test_the_wheel_has_the_files_of_the_web_interface(tmp_path: Path) -> None:
     """Templates and styles are not compiled, but belong to the program."""
     copy = copy_of(tmp_path / "copy", "clusterd/__init__.py", "clusterd/web/__init__.py", f"clusterd/web/app{SUFFIX}")

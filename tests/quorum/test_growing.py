@@ -10,6 +10,7 @@ from random import Random
 import pytest
 
 from quorum.options import QuorumOptions
+from tests.harness.tiers import first_are_fast
 from tests.quorum.world import World, options_of, with_nodes
 from transport.ids import NodeId
 
@@ -151,7 +152,7 @@ def live(seed: int) -> None:
         assert len(growth.quorate()) <= 1, (seed, growth.quorate())
 
 
-@pytest.mark.parametrize("first", range(0, 400, 100))
+@pytest.mark.parametrize("first", first_are_fast(1, range(0, 400, 100)))
 def test_at_most_one_part_is_quorate(first: int) -> None:
     """At most one component is quorate while nodes are added and replaced one after another and some are absent
     (Q1)."""
@@ -159,7 +160,7 @@ def test_at_most_one_part_is_quorate(first: int) -> None:
         live(seed)
 
 
-@pytest.mark.parametrize("first", range(0, 400, 100))
+@pytest.mark.parametrize("first", first_are_fast(1, range(0, 400, 100)))
 def test_at_most_one_part_is_quorate_when_a_change_is_cut_in_the_middle(first: int) -> None:
     """At most one component is quorate if members are cut off just before a change is agreed and then join absent nodes
     (Q1)."""

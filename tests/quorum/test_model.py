@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.options import QuorumOptions, check
+from tests.harness.tiers import first_are_fast
 from tests.quorum.model import ModelNode
 from tests.quorum.world import World, with_nodes
 from transport.errors import Refused
@@ -163,7 +164,7 @@ def add(run: Run, count: int) -> None:
     assert run.quorate_rings(), "a change that objection() accepts cost the quorum"
 
 
-@pytest.mark.parametrize(("n", "count"), [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)])
+@pytest.mark.parametrize(("n", "count"), first_are_fast(3, [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)]))
 def test_no_two_components_while_nodes_are_added(n: int, count: int) -> None:
     """Two successive splits right after nodes were added never make two components quorate at the same time (Q1)."""
     everybody = list(range(1, n + count + 1))

@@ -25,6 +25,7 @@ from hypothesis.stateful import (
 from quorum.events import SavedState
 from quorum.options import MAX_VOTES, QuorumOptions, check
 from quorum.votequorum import Votequorum
+from tests.harness.tiers import first_are_fast
 from tests.quorum.model import ModelNode
 from tests.quorum.world import World, with_nodes
 from tests.sim.checkers.verdicts import Follower, Verdicts
@@ -316,7 +317,7 @@ STEADY = settings(
 )
 
 
-@pytest.mark.parametrize("theme", THEMES)
+@pytest.mark.parametrize("theme", first_are_fast(2, THEMES))
 def test_any_history_matches_the_model(theme: str) -> None:
     """All numbers match the model (Q2), and at most one component is quorate where that is promised (Q1)."""
     machine = type(f"Quorum_{theme}", (Quorum,), {"theme": theme})

@@ -20,7 +20,6 @@ from tests.sim import describe, pool, shrink, speed
 from tests.sim.cases import Case, first_seed, known_cases, seed_of
 from tests.sim.compiling import copies
 from tests.sim.compiling.both import CHECKED, Both
-from tests.sim.coverage import Coverage
 from tests.sim.cpu_limit import limit_cpu_time
 from tests.sim.report import Report
 from tests.sim.run import run_plan
@@ -70,15 +69,14 @@ def options() -> argparse.ArgumentParser:
         action="store_true",
         help="run a compiled copy, which is built once per state of the sources (needs a compiler)",
     )
-    add("--coverage", action="store_true", help="print the lines of the product that no run executed")
     return parser
 
 
 def main(arguments: list[str] | None = None) -> int:
     parser = options()
     args = parser.parse_args(arguments)
-    if args.compiled and (args.trace or args.coverage or args.shrink is not None or args.store):
-        parser.error("--compiled cannot be combined with --trace, --coverage, --shrink or --store")
+    if args.compiled and (args.trace or args.shrink is not None or args.store):
+        parser.error("--compiled cannot be combined with --trace, --shrink or --store")
     if args.speed:
         return 0 if speed.measure(copies.ready() if args.compiled else copies.present()) else 1
     if args.shrink is not None and args.shrink >= 0:
@@ -111,17 +109,14 @@ def run(
 ) -> int:
     """Run all cases, then batches of `count` new seeds from `after` on while time is left. copy: the compiled
     sources."""
-    coverage = Coverage() if args.coverage else None
 
     def run_here(case: Case) -> Report:
-        with coverage or nullcontext(), limit_cpu_time():
+        with limit_cpu_time():
             return run_plan(case.plan(), args.trace, title=case.title, every=args.every)
 
     both = Both(1 if one else CHECKED)
     with nullcontext(run_here) if copy is None else pool.case_runner(both=both, copy=copy) as run_one:
         sums, broken = run_all(run_one, cases, args, one, after, count)
-    if coverage is not None:
-        print("\n".join(coverage.report()))
     if both.did:
         print(both)
     print(sums)

@@ -1,21 +1,17 @@
-"""Selects the runs: first stored plans and seeds that have failed before, then new seeds.
-
-The new seeds are derived from the commit: the same commit uses the same seeds everywhere, and no two commits share any.
-"""
+"""Selects the runs: first stored plans and seeds that have failed before, then new seeds."""
 
 from __future__ import annotations
 
+import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.share import share
 from tests.sim.plan import Plan, draw
-from tests.sim.sources import ROOT, number
+from tests.sim.sources import ROOT
 from tests.sim.stored_plan import load, stored_plans
 
 SEEDS = Path(__file__).with_name("seeds.txt")
 FIRST = 0x1000  # used where any fixed seed will do
-ROOM = 12  # bits: the seeds of a commit start at its first seven hexadecimal digits followed by 000
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,16 +58,13 @@ def seed_of(text: str) -> int:
     return value
 
 
-def known_cases(parts: int = 1) -> list[Case]:
-    """Return everything that has ever failed: the stored plans, then the seeds in seeds.txt (`SEED  what it found`).
-
-    parts: return only one of this many seeds; each commit selects different ones.
-    """
+def known_cases() -> list[Case]:
+    """Return everything that has ever failed: the stored plans, then the seeds in seeds.txt (`SEED  what it found`)."""
     lines = (line.split("#")[0].split() for line in SEEDS.read_text().splitlines())
     seeds = [Case(seed_of(words[0])) for words in lines if words]
-    return [*(Case(file=file) for file in stored_plans()), *share(seeds, parts)]
+    return [*(Case(file=file) for file in stored_plans()), *seeds]
 
 
 def first_seed() -> int:
-    """Return the first new seed of this commit."""
-    return number() << ROOM
+    """Return a random seed from which to count upwards. The caller prints it, so that the runs can be repeated."""
+    return secrets.randbits(28) << 12

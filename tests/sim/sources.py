@@ -1,8 +1,4 @@
-"""Identifies the state of the sources by a number.
-
-Tests that run only some of their cases use this number to choose them. Each commit therefore runs different cases, but
-everyone runs the same cases for the same commit. This module imports nothing from the product.
-"""
+"""Identifies the state of the sources, which determines a run together with its seed."""
 
 from __future__ import annotations
 
@@ -12,11 +8,6 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ("transport", "quorum", "cfs", "clusterd", "tests/sim")
-
-
-def number() -> int:
-    """Return the first seven hexadecimal digits of `state` as a number."""
-    return int(state()[:7], 16)
 
 
 def state() -> str:

@@ -34,21 +34,14 @@ def options() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m tests.sim.sweep",
         description="Run many seeds of the simulator in worker processes, and print the results.",
-        epilog="To continue an interrupted sweep, run the same command again.",
+        epilog="To continue an interrupted sweep, run it again with the same --first.",
     )
     add = parser.add_argument
-    add("--first", type=seed_of, metavar="HEX", help="first seed (default: the one `make test` starts with)")
+    add("--first", type=seed_of, metavar="HEX", help="first seed (default: a random one)")
     add("--count", type=int, metavar="N", help="number of seeds (default: as many as --seconds allows)")
     add("--jobs", type=int, default=2, metavar="N", help="number of worker processes (default: %(default)s)")
     add("--nice", type=int, default=19, metavar="N", help="niceness of the workers, 0 to 19 (default: %(default)s)")
     add("--known", action="store_true", help="first run all stored plans and all seeds that have ever failed")
-    add(
-        "--parts",
-        type=int,
-        default=1,
-        metavar="N",
-        help="with --known: run only one in N of these seeds, different ones for each commit",
-    )
     add("--seconds", type=float, metavar="S", help="start no new seeds after S seconds (but see --least)")
     add(
         "--least",
@@ -72,7 +65,6 @@ def options() -> argparse.ArgumentParser:
     add("--arbiter", action="store_true", help="run only seeds whose cluster has an arbiter")
     add("--record", action="store_true", help="add a row to docs/seeds-run.md (needs an unmodified checkout)")
     add("--file", type=Path, metavar="FILE", help="file for the results (default: in .sim, by commit and first seed)")
-    add("--result", type=Path, metavar="FILE", help="write the numbers of passed and failed runs to FILE, as JSON")
     return parser
 
 
@@ -147,7 +139,7 @@ class Sweep:
         def cases() -> Iterator[Case]:
             nonlocal since
             if args.known:
-                yield from (case for case in known_cases(args.parts) if str(case) not in self.done)
+                yield from (case for case in known_cases() if str(case) not in self.done)
                 since = time.monotonic()  # they take as long as they need, and new seeds still get their full time
             number = chosen = 0
             while (args.count is None or chosen < args.count) and not enough():
@@ -207,10 +199,6 @@ class Sweep:
             print(f"simulator: {problem}")
         if args.record:
             seeds_page.record(state()[:12], self.first, args.count, sums.reports)
-        if args.result:
-            failed = len(self.broken) or (1 if problems else 0)
-            passed = len(sums.reports) - len(self.broken)
-            args.result.write_text(json.dumps({"passed": passed, "failed": failed, "told": new_ones}))
         if self.broken and args.shrink > 0:
             self._shrink(args.shrink)
         return 1 if problems else 0

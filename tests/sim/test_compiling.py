@@ -68,6 +68,7 @@ def test_a_copy_depends_on_everything_a_run_loads(tmp_path: Path) -> None:
     assert len(seen) == 2 + len(loaded) + len(BUILT_BY)
 
 
+@pytest.mark.full
 def test_every_core_is_compiled_but_not_the_disk() -> None:
     """Every core is compiled, but not the simulated disk, because compiled objects do not support the deep copies of
     snapshots."""

@@ -44,6 +44,7 @@ CASES: dict[str, tuple[int, Callable[[Plan], bool]]] = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", [101, 108])
 def test_the_shortcuts_of_a_steady_store_change_nothing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """A run sends the same datagrams if every input of the store causes all checks and polls all services."""
@@ -59,7 +60,7 @@ def all_at_once(plan: Plan) -> tuple[bool, ...]:
     return plan.settings.quorum.device, bool(plan.actions), attacked
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 @pytest.mark.parametrize("case", CASES)
 def test_a_seed_gives_the_same_trace_in_any_process(case: str, tmp_path: Path) -> None:
     """Every datagram and every line is the same, whatever the hash seed and the watched nodes."""

@@ -61,13 +61,13 @@ def effective_faults(faults: tuple[Fault, ...]) -> set[str]:
     return {fault.kind for fault in faults if report.counts.get(KEY + fault.kind)}
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_each_fault_is_counted() -> None:
     """Each fault that is active alone for a while has its specific effect, which is counted."""
     assert effective_faults(SPOILT) == {fault.kind for fault in SPOILT}
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_each_fault_of_the_arbiter_is_counted() -> None:
     votes = {1: 1, 2: 1}
     drawn = replace(plan(OF_THE_ARBITER), nodes=(1, 2), votes=votes, faults_end=13.5, mounts=())
@@ -77,7 +77,7 @@ def test_each_fault_of_the_arbiter_is_counted() -> None:
     assert {kind for kind in DEVICE if not report.counts.get(KEY + kind)} == set()
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_fault_that_is_not_carried_out_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the same faults are planned but not carried out, none is counted, although packets and disk requests
     continue."""
@@ -91,7 +91,7 @@ def test_a_fault_that_is_not_carried_out_is_not_counted(monkeypatch: pytest.Monk
     assert effective_faults(SPOILT) == set()
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_partition_is_not_counted_as_an_mtu_hole_or_vice_versa() -> None:
     """Packets dropped by a partition were not too big, and packets that were too big were not cut off."""
     whole = Fault("mtu-hole", 4.0, 6.0, (1,), amount=9000.0, number=0)  # larger than any packet

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from quorum.options import QuorumOptions, check
 from tests.sim.arbiter.setup import COROSYNC, DEFAULT, LAN, WITNESS
 from tests.sim.aspects import pick
@@ -13,6 +15,7 @@ from tests.sim.settings import can_be_quorate, draw_quorum
 from tests.sim.settings import draw as draw_settings
 
 
+@pytest.mark.full
 def test_every_option_and_size_is_drawn() -> None:
     """Over many seeds every option and size occurs, and the product accepts every combination."""
     seen: set[str] = set()

@@ -127,7 +127,7 @@ def test_every_smaller_plan_could_have_been_drawn() -> None:
                 assert WARM <= fault.at < fault.until <= candidate.faults_end
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_failure_of_real_nodes_is_reduced_printed_and_stored(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

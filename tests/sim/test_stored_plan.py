@@ -23,6 +23,7 @@ def test_every_drawn_plan_is_read_back_unchanged() -> None:
         assert repr(again) == repr(kept)  # 1 is not 1.0
 
 
+@pytest.mark.full
 def test_a_stored_plan_reproduces_the_run_of_its_seed() -> None:
     """A stored plan reproduces the run of its seed byte for byte; a different `luck` gives a different run."""
     plan = draw(FIRST, 1)[0]

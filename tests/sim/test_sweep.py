@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.sim import cases, pool, seeds_page, sources, sweep
+from tests.sim import pool, seeds_page, sweep
 from tests.sim.cases import Case, seed_of
 from tests.sim.history import Violation
 from tests.sim.report import ENOUGH, Report
@@ -36,7 +36,7 @@ for line in sys.stdin:
 COMMAND = [sys.executable, "-I", "-S", "-c", FAKE]
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_lost_worker_fails_only_its_own_case() -> None:
     """If a worker crashes or hangs, only the seed it was running is reported as failed, and all other seeds still
     run."""
@@ -102,12 +102,12 @@ def test_a_sweep_with_a_time_limit_continues_until_enough_seeds_count(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, now: float, passed: int
 ) -> None:
     """With --least, a sweep may run for up to three times as long as --seconds."""
-    result = tmp_path / "result"
     times = chain([0.0], repeat(now))
     monkeypatch.setattr(sweep, "time", SimpleNamespace(monotonic=lambda: next(times)))
-    code = swept(monkeypatch, tmp_path / "lines", "--seconds", "60", "--least", "9", "--result", str(result))
-    summary = json.loads(result.read_text())
-    assert summary["passed"] == passed and summary["failed"] == (2 if passed else 1)  # seeds 3 and 7; or too few
+    code = swept(monkeypatch, tmp_path / "lines", "--seconds", "60", "--least", "9")
+    reports = [json.loads(line)["report"] for line in (tmp_path / "lines").read_text().splitlines()]
+    assert [from_line(report).failure is None for report in reports].count(True) == passed
+    assert len(reports) - passed == (2 if passed else 0)  # seeds 3 and 7 fail
     assert code == 1
 
 
@@ -156,16 +156,7 @@ def test_a_seed_may_have_a_0x_prefix() -> None:
         seed_of("-1")
 
 
-def test_each_commit_has_its_own_first_seed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each commit has its own first new seed, derived from the commit or, without git, from the sources."""
-    monkeypatch.setattr(sources, "commit", lambda: "0123456789abcdef" * 2 + "01234567")
-    assert cases.first_seed() == 0x0123456000
-    monkeypatch.setattr(sources, "commit", lambda: "")
-    without = cases.first_seed()
-    assert without == cases.first_seed() and without % 0x1000 == 0
-
-
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_worker_runs_a_seed_like_this_process() -> None:
     """For the same seed, a worker produces the same trace as this process, byte for byte."""
     (answer,) = pool.run(iter([Case(0x1000, 1)]), 1)

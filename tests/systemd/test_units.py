@@ -2,7 +2,6 @@
 
 import configparser
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -27,7 +26,7 @@ NAMESPACED = re.compile(
 )
 """Settings that create a mount namespace for a service (systemd.exec(5), PrivateMounts=)."""
 
-needs_systemd = pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
+needs_systemd = pytest.mark.needs("systemd-analyze")
 
 
 def rendered(unit: Path, folder: Path) -> Path:
@@ -48,6 +47,7 @@ def settings(unit: Path) -> configparser.RawConfigParser:
     return parsed
 
 
+@pytest.mark.system
 @needs_systemd
 @pytest.mark.parametrize(
     "unit",
@@ -62,6 +62,7 @@ def test_systemd_accepts_the_unit(unit: Path, tmp_path: Path):
     assert (run.returncode, complaints) == (0, [])
 
 
+@pytest.mark.system
 @needs_systemd
 @pytest.mark.parametrize(
     ("unit", "most"),
@@ -117,6 +118,7 @@ def test_systemd_restarts_without_limit():
     assert (unit["Service"]["Restart"], unit["Service"]["RestartPreventExitStatus"]) == ("on-failure", "2")
 
 
+@pytest.mark.system
 @needs_systemd
 @pytest.mark.parametrize(("unit", "service"), [(BACKUP.with_suffix(".timer"), BACKUP), (SOCKET, TERMINAL)])
 def test_units_that_start_services_are_valid(unit: Path, service: Path, tmp_path: Path):

@@ -1,11 +1,10 @@
 """Runs five real daemons under many simultaneous faults, and checks their history as the simulator does.
 
-This is the program of `make torture` with a fixed seed and a short duration.
+This is the program of `make torture` with a short duration.
 """
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
@@ -16,7 +15,7 @@ import pytest
 from tests.harness.processes import ROOT
 from tests.torture import namespaces
 
-pytestmark = [pytest.mark.live, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.needs("root", "nft"), pytest.mark.timeout(600)]
 SEED = 0x4437
 SECONDS = 40.0
 
@@ -30,14 +29,11 @@ def leftovers(pid: int) -> list[str]:
     return [word for word in (*spaces, *mounts, *directories) if name in word]
 
 
-@pytest.mark.turn(2, seconds=50)
-def test_five_daemons_keep_their_guarantees_under_all_faults() -> None:
+def test_five_daemons_keep_their_guarantees_under_all_faults(run_seed: int | None) -> None:
     """Five real daemons keep the guarantees of docs/promises.md under faults, and leave nothing behind."""
     reason = namespaces.why_no_namespaces()
-    if os.geteuid() != 0:
-        pytest.skip("network namespaces, mounts and nft need root")
     assert not reason, f"root must be able to run this test: {reason}"
-    words = ["--wired", "--minutes", f"{SECONDS / 60:g}", "--seed", f"{SEED:x}", "--nodes", "5"]
+    words = ["--wired", "--minutes", f"{SECONDS / 60:g}", "--seed", f"{run_seed or SEED:x}", "--nodes", "5"]
     command = [sys.executable, "-m", "tests.torture", *words]
     run = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:

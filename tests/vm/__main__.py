@@ -1,6 +1,6 @@
 """Tries DLM, GFS2, OCFS2, lvmlockd and sbd on clusterd in two virtual machines: python -m tests.vm DIR
 
-Run it as root on Debian 12, after `apt install qemu-system-x86 mmdebstrap`. It is not part of `make test`. DIR must not
+Run it as root on Debian 12, after `make test-deps`. It is part of `make test-full AREA=vm`. DIR must not
 exist yet; it gets the disks and the console logs. The output shows every command that has run on the machines.
 """
 

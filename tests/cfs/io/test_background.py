@@ -87,7 +87,10 @@ def test_a_large_version_is_recorded_in_parts(tmp_path: Path, clock: Clock, data
     history.close()
 
 
-@pytest.mark.parametrize(("policy", "before", "during"), [(os.SCHED_RR, 3, 2), (os.SCHED_OTHER, 0, 0)])
+@pytest.mark.parametrize(
+    ("policy", "before", "during"),
+    [pytest.param(os.SCHED_RR, 3, 2, marks=[pytest.mark.system, pytest.mark.needs("root")]), (os.SCHED_OTHER, 0, 0)],
+)
 def test_the_priority_is_lower_only_within_the_block(policy: int, before: int, during: int) -> None:
     """A thread with ordinary priority keeps it."""
 
@@ -98,10 +101,7 @@ def test_the_priority_is_lower_only_within_the_block(policy: int, before: int, d
         return inside, os.sched_getparam(0).sched_priority
 
     with ThreadPoolExecutor(1) as thread:
-        try:
-            assert thread.submit(priorities).result() == (during, before)
-        except PermissionError:
-            pytest.skip("real-time scheduling is not permitted")
+        assert thread.submit(priorities).result() == (during, before)
 
 
 @pytest.mark.parametrize(("versions", "rests"), [(500, True), (5000, False)])

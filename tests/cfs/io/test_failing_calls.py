@@ -1,7 +1,7 @@
 """Tests the store with each of its file system calls failing, including SQLite's (docs/promises.md, S1, S5 and S6).
 
 A script uses every function of a store. It is repeated with call 1, 2, 3 ... failing: either only that call, with EIO,
-or all calls from there on, with ENOSPC. Each commit runs a third of the calls (tests/share.py). Everything acknowledged
+or all calls from there on, with ENOSPC. The fast tier runs every thirteenth call. Everything acknowledged
 must be on disk, even if the power fails at that moment, under the strictest interpretation of fsync
 (tests/cfs/calls.py). In particular, a successful fsync proves nothing about data for which an earlier fsync failed.
 """
@@ -38,7 +38,7 @@ from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
 from tests.cfs.building import EPOCH, put, records, tree
 from tests.cfs.calls import Calls, watching
-from tests.share import share
+from tests.harness.tiers import first_are_fast
 from transport.ids import NO_RING, RingId
 
 LINEAGE = Lineage((), DataSet(1, {1: 1}))
@@ -332,20 +332,20 @@ def test_script_covers_every_call_and_file() -> None:
     assert len([words for words in made if words.startswith("create") and words.endswith(".log")]) >= 5
 
 
-PARTS = 4
+PARTS = 13
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize("part", first_are_fast(1, range(PARTS)))
 def test_store_survives_one_failing_call(part: int) -> None:
     """If a call fails with EIO, nothing is acknowledged that is not on disk, and the store recovers automatically."""
-    for number in share(range(1 + part, len(calls_of_the_script()) + 1, PARTS), 3):
+    for number in range(1 + part, len(calls_of_the_script()) + 1, PARTS):
         run_with_fault(number, errno.EIO, once=True)
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize("part", first_are_fast(1, range(PARTS)))
 def test_store_survives_a_full_disk(part: int) -> None:
     """If the disk fills up at any call, nothing acknowledged is lost, and failed probes leave nothing behind."""
-    for number, words in share(list(enumerate(calls_of_the_script(), 1))[part::PARTS], 3):
+    for number, words in list(enumerate(calls_of_the_script(), 1))[part::PARTS]:
         if words.split()[0] not in ("read", "open"):
             run_with_fault(number, errno.ENOSPC, once=False)
 

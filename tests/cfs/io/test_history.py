@@ -274,6 +274,7 @@ def test_old_versions_are_deleted_first(tmp_path: Path) -> None:
     database.close()
 
 
+@pytest.mark.full
 def test_a_large_deletion_does_not_exceed_the_maximum_size(tmp_path: Path) -> None:
     """The limit includes SQLite's write-ahead log, also while old versions are being deleted."""
     database, size = HistoryDatabase(tmp_path / "history", most=16 << 20), 0
@@ -286,6 +287,7 @@ def test_a_large_deletion_does_not_exceed_the_maximum_size(tmp_path: Path) -> No
     assert 16 << 20 < size < 28 << 20
 
 
+@pytest.mark.full
 def test_a_disk_that_fills_up_gets_space_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The history then takes a quarter of what is left to it, and does not lose more with each change."""
     others, path = 0, tmp_path / "history"

@@ -276,17 +276,13 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     """A file system of 2 MiB."""
     place = tmp_path / "small"
     place.mkdir()
-    if os.geteuid() != 0:
-        pytest.skip("mounting a small tmpfs needs root")
-    mounted = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", str(place)], capture_output=True, check=False
-    )
-    if mounted.returncode:
-        pytest.skip(f"no tmpfs here: {mounted.stderr.decode().strip()}")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", str(place)], check=True)
     yield place
     subprocess.run(["umount", "-l", str(place)], check=True)
 
 
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_store_recovers_from_a_full_file_system(small_disk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the file system is full, requests fail at once, nothing acknowledged is lost, and the store can recover."""
     monkeypatch.setattr("cfs.io.store.PROBE_INTERVAL", 0.05)

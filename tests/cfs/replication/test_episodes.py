@@ -7,9 +7,10 @@ from __future__ import annotations
 import pytest
 
 from tests.cfs.episodes import run
+from tests.harness.tiers import first_are_fast
 
 
-@pytest.mark.parametrize("seed", range(1000, 1006))
+@pytest.mark.parametrize("seed", first_are_fast(2, range(1000, 1006)))
 def test_episodes(seed: int) -> None:
     """In random episodes no acknowledged write is lost, and every tree equals the one that the log produces."""
     assert run(seed)["acknowledged"] > 0

@@ -20,7 +20,7 @@ from tests.cfs.cluster import Cluster
 from tests.cfs.replication.test_leader_choice import NOW, A, M, make_report
 from tests.cfs.scenes import ring_messages, settled, write
 from tests.cfs.swarm import PROFILES, run
-from tests.share import share
+from tests.harness.tiers import first_are_fast
 
 LARGE = short_reports.FEW_MEMBERS + 1
 
@@ -173,7 +173,7 @@ def test_a_malformed_state_counts_as_none():
     assert read_marks({1: b"", 2: b"\xff" * 24, 3: wire.encode_mark((A, 7)) + b"later field"}) == {3: (A, 7)}
 
 
-@pytest.mark.parametrize("profile", share(PROFILES, 4))
+@pytest.mark.parametrize("profile", first_are_fast(2, PROFILES))
 def test_short_reports_survive_random_faults(profile: str, monkeypatch: pytest.MonkeyPatch):
     """With short reports in every ring, random faults break no promise."""
     monkeypatch.setattr(short_reports, "FEW_MEMBERS", 1)

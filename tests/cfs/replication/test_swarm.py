@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.cfs.swarm import PROFILES, run
-from tests.share import share
+from tests.harness.tiers import first_are_fast
 
 ONCE_FAILED = [  # each of these seeds once found a bug
     (3, "majority"),  # records logged while the first store was being made were lost
@@ -22,14 +22,14 @@ ONCE_FAILED = [  # each of these seeds once found a bug
 ]
 
 
-@pytest.mark.parametrize(("seed", "profile"), share(ONCE_FAILED, 2))
+@pytest.mark.parametrize(("seed", "profile"), ONCE_FAILED)
 def test_seed_that_once_failed(seed: int, profile: str):
     """Every seed that once failed is run first."""
     run(seed, profile)
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-@pytest.mark.parametrize("seed", share(range(1000, 1006), 2))
+@pytest.mark.parametrize("seed", first_are_fast(1, range(1000, 1006)))
 def test_seed(seed: int, profile: str):
     """Random partitions, crashes, disk failures, merges and membership changes break no promise."""
     counts = run(seed, profile, seconds=4.0)

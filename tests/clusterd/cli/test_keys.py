@@ -37,7 +37,8 @@ def test_identity(ctl: Ctl, tmp_path: Path):
     assert missing.status == 1 and "none does not exist" in missing.err and "create it first" in missing.err
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can work for other users")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_identity_follows_no_link_of_the_daemons_user(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """The key is written and read with the rights of the daemon's user."""
     for folder in [tmp_path, *tmp_path.parents][:4]:

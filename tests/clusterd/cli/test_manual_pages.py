@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from importlib import import_module
 from pathlib import Path
@@ -19,14 +18,14 @@ from tests.clusterd.cli.conftest import Ctl
 
 def shown(text: str) -> str:
     """Return a page as shown on a terminal."""
-    if shutil.which("groff") is None:
-        pytest.skip("groff is not installed (apt install man-db)")
     command = ["groff", "-ww", "-man", "-Tutf8", "-P-cbou", "-Kutf8"]
     done = subprocess.run(command, input=text, capture_output=True, text=True, check=True)
     assert done.stderr == ""
     return done.stdout
 
 
+@pytest.mark.full
+@pytest.mark.needs("groff")
 @pytest.mark.parametrize("name", PAGES)
 def test_groff_accepts_every_page(name: str):
     """`groff -ww` reports everything that man might fail on. Lines fit a terminal."""
@@ -72,6 +71,8 @@ def test_page_has_every_exit_status():
     assert {int(code) for code, _ in _STATUS} == {0, *EXIT_STATUS.values()}
 
 
+@pytest.mark.full
+@pytest.mark.needs("groff")
 def test_text_is_escaped():
     """roff must not interpret characters in help texts."""
     page = Page("x", 8, "1", "it's a `test`")

@@ -125,6 +125,7 @@ def test_control_characters_in_names_are_escaped(node: ServedNode, command: str)
     assert printable(name) in done.stdout + done.stderr
 
 
+@pytest.mark.full
 def test_environment_contains_bytecode():
     """Without bytecode, clusterctl takes twice as long to start for users who are not allowed to write the bytecode."""
     own = Path(sys.prefix) == ROOT / ".venv" and not (ROOT / ".venv").is_symlink()

@@ -10,8 +10,6 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-import pytest
-
 from clusterd.client import Client
 from tests.clusterd.cli.conftest import Ctl, shaped
 from tests.clusterd.conftest import ServedNode
@@ -43,7 +41,6 @@ class Stream:
         return self.process.returncode
 
 
-@pytest.mark.live
 def test_quorum_watch_prints_state_and_changes(node: ServedNode):
     """Each line is flushed. SIGINT exits 0, even for background jobs, which shells start with SIGINT ignored."""
     stream = Stream(node, "quorum", "--watch")
@@ -55,7 +52,6 @@ def test_quorum_watch_prints_state_and_changes(node: ServedNode):
     assert stream.interrupt() == 0
 
 
-@pytest.mark.live
 def test_fs_watch_and_events_print_one_object_per_line(node: ServedNode):
     watch, events = Stream(node, "fs", "watch", "--from", "0"), Stream(node, "events", "--follow")
     with Client(node.path) as client:
@@ -84,7 +80,6 @@ def test_events_prints_past_events_and_ends(ctl: Ctl, node: ServedNode):
     assert [line[-13:].strip() for line in ctl("events").out.splitlines()] == ["node 2 left", "node 2 joined"]
 
 
-@pytest.mark.live
 def test_events_with_follow_continues_after_the_past_events(node: ServedNode):
     node.run_in_loop(lambda: node.backend.happen("node 2 left"))
     events = Stream(node, "events", "--follow")
@@ -94,7 +89,6 @@ def test_events_with_follow_continues_after_the_past_events(node: ServedNode):
     assert events.interrupt() == 0
 
 
-@pytest.mark.live
 def test_log_follow(node: ServedNode):
     """The latest entries are printed in chronological order, followed by each new entry of this user."""
     with Client(node.path) as client:
@@ -110,7 +104,6 @@ def test_log_follow(node: ServedNode):
     assert stream.interrupt() == 0
 
 
-@pytest.mark.live
 def test_stream_exits_3_when_daemon_stops(serve: Callable[..., ServedNode]):
     """A script that watches quorum must notice that the daemon has stopped."""
     served = serve()
@@ -123,7 +116,6 @@ def test_stream_exits_3_when_daemon_stops(serve: Callable[..., ServedNode]):
     assert err.count("\n") == 1
 
 
-@pytest.mark.live
 def test_interrupted_write_reports_its_id(node: ServedNode):
     """Every write has an id for checking its outcome (docs/promises.md, S3), even after Ctrl-C."""
     node.backend.hang = True

@@ -5,11 +5,11 @@ from __future__ import annotations
 import ctypes
 import mmap
 import os
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from markupsafe import _speedups
 
 from clusterd.host.memory import AddressRange, find_ring_code, release_startup_memory
 
@@ -54,10 +54,9 @@ def test_pages_that_were_changed_before_they_became_read_only_are_kept(mapped: m
     assert mapped[:2] == b"yx"
 
 
-@pytest.mark.skipif("mmap" in sys.builtin_module_names, reason="the module is part of this interpreter")
 def test_small_libraries_stay_in_memory():
     """The ring first uses some of them when a node fails, and must not wait for the disk then."""
-    address = ctypes.cast(ctypes.CDLL(mmap.__file__).PyInit_mmap, ctypes.c_void_p).value
+    address = ctypes.cast(ctypes.CDLL(_speedups.__file__).PyInit__speedups, ctypes.c_void_p).value
     assert address is not None
     ctypes.string_at(address, 1)
     release_startup_memory()

@@ -11,7 +11,7 @@ import pytest
 
 from clusterd.host import owner
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can work for other users")
+pytestmark = [pytest.mark.system, pytest.mark.needs("root")]
 USER = 12345
 
 

@@ -18,8 +18,6 @@ from clusterd.lab import actions, layout, process, waiting
 from clusterd.lab.layout import Lab
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
-
 Make = Callable[[str], Lab]
 
 

@@ -8,6 +8,7 @@ from tests.clusterd import memory
 from tests.clusterd.memory import MemoryCluster, config_text
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("milliseconds", [5, 10, 15])
 def test_r126_a_slow_network_keeps_its_ring(monkeypatch: pytest.MonkeyPatch, milliseconds: int) -> None:
     """With latencies of 5 to 15 ms, three nodes still form one ring and stay quorate.

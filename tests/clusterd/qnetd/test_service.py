@@ -67,6 +67,7 @@ def test_tls_may_begin_in_the_same_segment_as_starttls(arbiter: RunningArbiter):
                 incoming.write(connection.recv(4096))
 
 
+@pytest.mark.full
 def test_garbage_costs_one_log_line(arbiter: RunningArbiter):
     """A port scanner fills neither the log nor the memory, and does not disturb other hosts."""
     for garbage in (b"", b"GET / HTTP/1.1\r\n\r\n" * 100, bytes(100_000), b"\xff" * 100_000, b"\x16\x03\x01" * 1000):

@@ -131,7 +131,7 @@ def test_a_wrong_key_is_not_a_damaged_file(backup: Backup, tmp_path: Path) -> No
         encryption.decrypt_with_key(encrypted(backup), str(other))
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_a_passphrase_opens_the_backup(backup: Backup) -> None:
     data = encryption.encrypt(b"content", [], "three words")
     assert encryption.needs_passphrase(data)

@@ -12,7 +12,7 @@ import pytest
 from clusterd.client import Failed
 from clusterd.setup import ssh_host
 
-needs_bash = pytest.mark.skipif(not Path("/bin/bash").exists(), reason="bash is missing")
+needs_bash = pytest.mark.needs("/bin/bash")
 
 
 @pytest.fixture
@@ -26,6 +26,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "root"
 
 
+@pytest.mark.system
 @needs_bash
 def test_r181_output_of_login_files_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch):
     """Programs that use SSH would take the output of a `.bashrc` for that of their command."""
@@ -35,6 +36,7 @@ def test_r181_output_of_login_files_is_reported(root: Path, monkeypatch: pytest.
     assert "'Welcome back!'" in problem and ssh_host.QUIET in problem
 
 
+@pytest.mark.system
 @needs_bash
 def test_r182_the_suggested_line_silences_it(root: Path, monkeypatch: pytest.MonkeyPatch):
     """With the line from the warning, the file ends early for programs, and the warning disappears."""

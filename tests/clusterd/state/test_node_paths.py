@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,8 @@ from clusterd.state.node_paths import NodePaths
 USER = 12345
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can work for other users")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_directories_of_a_daemon_that_ran_as_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`install` creates the daemon's user, who must then be able to use the directories.
 

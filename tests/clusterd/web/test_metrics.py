@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime as dt
-import shutil
 import subprocess
 from collections.abc import Callable
 from typing import Any
@@ -132,7 +131,8 @@ def test_special_characters():
     )
 
 
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
+@pytest.mark.system
+@pytest.mark.needs("promtool")
 @pytest.mark.parametrize("path", PATHS)
 def test_prometheus_accepts_the_metrics(node: ServedNode, path: str):
     """promtool finds neither syntax errors nor names that break Prometheus' conventions."""

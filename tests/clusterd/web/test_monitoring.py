@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -136,7 +135,8 @@ def the_clocks_differ(cluster: Cluster) -> None:
     cluster[1].status["problems"] = [problem]
 
 
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="prometheus is not installed")
+@pytest.mark.system
+@pytest.mark.needs("promtool")
 @pytest.mark.parametrize(
     ("happen", "alerts"),
     [

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -20,10 +19,9 @@ from tests.harness.join_site import JoinSite, client_of, make_site
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=90),
+    pytest.mark.full,
     pytest.mark.timeout(300),  # as for other clusters on hosts of their own
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root"),
+    pytest.mark.needs("root"),
 ]
 
 

@@ -5,7 +5,6 @@ Programs write through both nodes meanwhile. No acknowledged write is lost, and 
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -17,12 +16,11 @@ from tests.harness.arbitrated import able_nodes, check_safety, create_cluster, s
 from tests.harness.corosync_peers import start_arbiter
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.processes import ROOT
-from tests.share import share
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts of their own need root"),
+    pytest.mark.needs("root"),
 ]
 POWER = {"node 1": 0, "node 2": 1, "arbiter": 2}
 """Failure -> the host that loses power."""
@@ -136,7 +134,7 @@ def expected_after(happened: tuple[str, ...], exchanged: bool) -> list[int]:
     return [3 - node for node in EXPECTED[tuple(map(exchange_nodes, failures))]][::-1]
 
 
-@pytest.mark.parametrize("failures", share(CASES, 32), ids=" + ".join)
+@pytest.mark.parametrize("failures", CASES, ids=" + ".join)
 def test_the_nodes_in_the_table_continue(site: Site, failures: tuple[str, ...]) -> None:
     site.repair()
     with check_safety(site.nodes, site.repair):

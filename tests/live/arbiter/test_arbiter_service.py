@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 import socket
 import subprocess
 from pathlib import Path
@@ -23,7 +21,7 @@ from tests.harness.waiting import wait_until
 from transport.ids import RingId
 
 __all__ = ["arbiter"]
-pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 MAX_KIB = 30 << 10
 CLUSTERS = 10
 RING = RingId(4, 1)
@@ -75,8 +73,8 @@ def has_vote(cluster: dict[str, object]) -> bool:
     return [node["vote"] for node in nodes] == [True, True]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root installs for all users")
-@pytest.mark.skipif(shutil.which("systemctl") is None, reason="systemd is missing")
+@pytest.mark.needs("root")
+@pytest.mark.needs("systemctl")
 def test_the_installed_service(tmp_path: Path) -> None:
     """The unit starts at boot, with rights that suffice for certificates and records. `--remove` keeps its state."""
     with hosts(tmp_path, ["pi"]) as (made,):

@@ -18,10 +18,9 @@ from tests.harness.join_site import client_of
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(16),
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
+    pytest.mark.needs("root", *corosync_peers.PROGRAMS),
 ]
 
 

@@ -21,10 +21,9 @@ from tests.harness.waiting import wait_until
 from tests.live.arbiter.hostile_arbiter import ATTACKS
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(16),
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts of their own need root"),
+    pytest.mark.needs("root"),
 ]
 ATTEMPTS = 2
 """The number of times that each node is attacked."""

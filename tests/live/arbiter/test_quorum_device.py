@@ -15,7 +15,7 @@ from tests.harness.waiting import wait_until
 from tests.live.node.test_reload import edit
 
 __all__ = ["arbiter"]
-pytestmark = [pytest.mark.live, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(120)]
 
 
 @pytest.fixture
@@ -49,6 +49,7 @@ def test_the_survivor_is_writable_within_two_seconds(arbitrated: Cluster) -> Non
     assert arbitrated.status(1)["qdevice"]["witness"]["holders"] == [1]
 
 
+@pytest.mark.fast
 def test_a_node_without_the_newest_writes_stays_read_only(arbitrated: Cluster) -> None:
     """Node 1 wrote alone and died. The arbiter refuses node 2, until node 1 returns."""
     arbitrated.kill(2)

@@ -21,12 +21,11 @@ from quorum.device.wire import KINDS, Kind, Message, decode, encode
 from tests.harness import corosync_peers
 from tests.harness.waiting import wait_until
 from tests.quorum.device.desk import Desk, Node
-from tests.share import share
 from transport.ids import NodeId
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
+    pytest.mark.full,
+    pytest.mark.needs("root", *corosync_peers.PROGRAMS),
 ]
 _OWN_RUN = 'mount -t tmpfs tmpfs /run && mkdir /run/corosync-qnetd && exec "$0" "$@"'
 _HEARTBEAT = 2000
@@ -188,7 +187,7 @@ class Story:
     [(Algorithm.FFSPLIT, 60), (Algorithm.TWO_NODE_LMS, 40), (Algorithm.TEST, 3), (Algorithm.LMS, 3)],
 )
 def test_the_votes_are_those_of_corosync_qnetd(port: int, algorithm: Algorithm, stories: int) -> None:
-    for seed in share(range(stories), 3):
+    for seed in range(stories):
         real = QnetdDesk(port, f"story{algorithm}-{seed}")
         ours, theirs = Story(Desk(), seed, algorithm), Story(real, seed, algorithm)
         happened = ["start"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,7 @@ from tests.harness.hosts import hosts
 from tests.harness.waiting import wait_until
 from tests.live.compat.test_pve2 import READER
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="only root can simulate hosts")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 PVEPROXY = """
 import http.server, ssl
 class Handler(http.server.BaseHTTPRequestHandler):

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.clusterd.compat.ipc import libqb
 from tests.harness.compat_hosts import compat_hosts, start_listeners, stop_listener
 from tests.harness.hosts import NamespaceHost
 from tests.harness.join_site import client_of
@@ -19,10 +17,9 @@ from tests.live.compat import bad_programs
 from tests.live.compat.test_cpg import Program
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4),
+    pytest.mark.full,
     pytest.mark.timeout(200),
-    pytest.mark.skipif(not libqb.NAME, reason="libqb is not installed"),
+    pytest.mark.needs("libqb"),
 ]
 _CLIENT = """
 import os, select, sys, time
@@ -106,7 +103,7 @@ def test_full_shared_memory_affects_only_new_programs(host: NamespaceHost) -> No
     witness.command("exit")
 
 
-@pytest.mark.skipif(shutil.which("dlm_controld") is None, reason="dlm_controld is not installed")
+@pytest.mark.needs("dlm_controld")
 def test_dlm_finds_its_nodes(host: NamespaceHost) -> None:
     """Without the kernel's lock manager, DLM's daemon ends after it has read the cluster's nodes."""
     words = ("timeout", "20", "dlm_controld", "-D", "--enable_fencing", "0")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from collections.abc import Iterator
 
@@ -14,18 +13,13 @@ from tests.harness.hosts import NamespaceHost
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(16),
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
+    pytest.mark.needs("root", *corosync_peers.PROGRAMS),
 ]
 _DOWNLOAD = "import urllib.request as r; print(r.urlopen('http://127.0.0.1:9664/metrics').read().decode())"
 SETTINGS = "totem", "nodelist", "quorum", "logging"
 """The start of the keys that come from corosync.conf."""
-
-
-def needs(program: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +84,7 @@ def test_a_refused_user_is_admitted_by_the_command_in_the_log(site: list[Namespa
     wait_until(lambda: site[0].run_line(as_user, check=False).stdout == "totem.cluster_name (str) = prod\n")
 
 
-@needs("corosync-notifyd")
+@pytest.mark.needs("corosync-notifyd")
 def test_notifyd_reports_a_node_that_leaves_and_returns(site: list[NamespaceHost]) -> None:
     """It also reports links and connected programs, which it finds in the statistics."""
     output = Output(site[0], "corosync-notifyd -f -o -n")
@@ -102,7 +96,7 @@ def test_notifyd_reports_a_node_that_leaves_and_returns(site: list[NamespaceHost
     output.wait_for("10.100.0.2[2] ip:10.100.0.2 joined")
 
 
-@needs("ha_cluster_exporter")
+@pytest.mark.needs("ha_cluster_exporter")
 def test_the_exporter_finds_all_figures(site: list[NamespaceHost]) -> None:
     """It reads what corosync-quorumtool and corosync-cfgtool print."""
     host = site[0]

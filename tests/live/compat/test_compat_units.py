@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,10 +15,10 @@ from tests.harness.units import PACKAGES, write_program
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can simulate hosts"),
-    pytest.mark.skipif(shutil.which("corosync") is None, reason="corosync is missing"),
+    pytest.mark.needs("root"),
+    pytest.mark.needs("corosync"),
 ]
 PROGRAM = "/usr/local/lib/clusterd"
 CTL = "/usr/local/bin/clusterctl"

@@ -13,12 +13,11 @@ import pytest
 
 from tests.harness.compat_hosts import compat_hosts, start
 from tests.harness.hosts import NamespaceHost
-from tests.live.compat import cpg_program
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(not cpg_program.NAME, reason="libcpg is not installed"),
+    pytest.mark.needs("libcpg"),
 ]
 LEAVE, NODEDOWN, NODEUP, PROCDOWN = 2, 3, 4, 5
 LARGE = 3_000_000

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from pathlib import Path
 
 import pytest
@@ -13,10 +12,9 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(16, seconds=60),
+    pytest.mark.full,
     pytest.mark.timeout(200),
-    pytest.mark.skipif(shutil.which("ctdbd") is None, reason="ctdb is not installed"),
+    pytest.mark.needs("ctdbd"),
 ]
 CONFIG = """
 [logging]

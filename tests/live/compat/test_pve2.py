@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import json
-import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
@@ -37,11 +36,9 @@ from tests.harness.join_site import client_of
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.timeout(200),
-    pytest.mark.skipif(
-        not shutil.which("gcc") or not Path("/usr/include/qb/qbipcc.h").exists(), reason="gcc or libqb-dev is missing"
-    ),
+    pytest.mark.needs("gcc", "/usr/include/qb/qbipcc.h"),
 ]
 Request = tuple[int, bytes]
 Answer = tuple[int, bytes]
@@ -131,7 +128,7 @@ def test_values_reach_other_nodes(program: Program) -> None:
     wait_until(lambda: program.ask(program.first, (GET, field("tasklist") + field("n2"))) == [(0, b"[]\0")])
 
 
-@pytest.mark.skipif(not shutil.which("rrdcached"), reason="rrdcached is missing")
+@pytest.mark.needs("rrdcached")
 def test_metrics_are_stored_on_all_nodes(program: Program) -> None:
     """The files appear at the next regular update."""
     directory = "/var/lib/rrdcached/db"

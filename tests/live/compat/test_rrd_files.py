@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -15,7 +14,7 @@ from clusterd.compat.pve2 import rrd_files
 from clusterd.compat.pve2.rrd_files import VERSION_8, VERSION_9, Layout, RrdFiles
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(not shutil.which("rrdcached"), reason="rrdcached is missing")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("rrdcached")]
 START = 1_800_000_000  # a multiple of the step
 
 

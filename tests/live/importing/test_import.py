@@ -19,13 +19,11 @@ from tests.harness.arbitrated import create_cluster
 from tests.harness.hosts import NamespaceHost, hosts, run_parallel
 from tests.harness.join_site import CUTTING
 from tests.harness.waiting import wait_until
-from tests.share import share
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=200),
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
+    pytest.mark.needs("root", *corosync_peers.PROGRAMS),
 ]
 CONFIG = """\
 # the office cluster
@@ -197,7 +195,7 @@ def test_a_killed_import_continues_or_is_undone(members: list[NamespaceHost], tm
     """Wherever the command is killed on one node, the others wait. All nodes can then continue or go back."""
     killed, *others = members
     before = killed.run("cat", "/etc/corosync/corosync.conf").stdout
-    for step in share(range(1, 100), 9):
+    for step in range(1, 100):
         waiting = [host.start_command("clusterctl", "import", "--yes") for host in others]
         killed.environment = {"PYTHONPATH": CUTTING, "CUT_AT": str(step), "CUT_COUNT": str(tmp_path / "steps")}
         done = run_import(killed, check=False)
@@ -226,7 +224,7 @@ def test_a_killed_way_back_continues_or_is_reversed(members: list[NamespaceHost]
     for host in members:
         provide_pmxcfs(host, {"corosync.conf": before.encode()}, 20)
     run_everywhere(members)
-    for step, continues in share(list(itertools.product(range(1, 100), (True, False))), 9):
+    for step, continues in itertools.product(range(1, 100), (True, False)):
         content = f"before step {step}, {continues}"
         killed.ctl("fs", "put", "written", "-", stdin=content)
         waiting = [host.start_command("clusterctl", "import", "--yes", "--undo") for host in others]

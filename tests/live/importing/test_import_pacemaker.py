@@ -12,11 +12,10 @@ from tests.harness.waiting import wait_until
 from tests.live.importing.test_import import run_everywhere, start_corosync
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=90),
+    pytest.mark.full,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
-    pytest.mark.skipif(bool(pacemaker.missing()), reason=pacemaker.missing()),
+    pytest.mark.needs("root", *corosync_peers.PROGRAMS),
+    pacemaker.needs_pacemaker,
 ]
 RESOURCE = """#!/bin/sh
 # A resource that only runs. It logs each start and stop.

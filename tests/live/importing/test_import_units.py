@@ -14,10 +14,9 @@ from tests.live.compat.test_compat_units import CTL, PROGRAM, provide_program
 from tests.live.importing.test_import import is_corosync_whole, write_corosync_files
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=60),
+    pytest.mark.full,
     pytest.mark.timeout(400),
-    pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing()),
+    pytest.mark.needs("root", *corosync_peers.PROGRAMS),
 ]
 
 

@@ -20,10 +20,9 @@ from tests.harness.waiting import wait_until
 from tests.live.network.test_firewalls import STATEFUL, load, opened
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=150),
+    pytest.mark.full,
     pytest.mark.timeout(300),  # enough for a busy machine; each takes half a minute of CPU time
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root installs for all users"),
+    pytest.mark.needs("root"),
 ]
 
 PROGRAM = "/usr/local/lib/clusterd"
@@ -149,7 +148,7 @@ def documented(page: str, command: str) -> str:
     return command
 
 
-@pytest.mark.skipif(bool(corosync_peers.missing()), reason=corosync_peers.missing())
+@pytest.mark.needs("root", *corosync_peers.PROGRAMS)
 def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path: Path) -> None:
     """The steps in docs/from-corosync.md and docs/from-proxmox.md keep the node ids, addresses and files."""
     with hosts(tmp_path, ["hp1", "hp2"]) as (one, two):

@@ -16,7 +16,7 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.units import PACKAGES, python_for_all_users, unit_command, write_program
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as other users")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 KEY, CONFIG, PRIVATE = "nodes/hp1/pve-ssl.key", "corosync.conf", "priv/pve-root-ca.key"
 
 

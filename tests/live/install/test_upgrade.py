@@ -17,16 +17,14 @@ from clusterd import __version__
 from clusterd.client import Client, ClientError, NoDaemon, OutcomeUnknown
 from clusterd.control.responses.status import Quorum
 from clusterd.lab import actions, layout
-from tests.all import HISTORY
 from tests.harness.cluster import Cluster, Row, Writer, check_written, clusterctl
 from tests.harness.hosts import hosts
 from tests.harness.local_mode import run_locally
 from tests.harness.previous_version import COMMIT, FORMER_LEVEL, MARK, OtherVersion
 from tests.harness.waiting import wait_until
-from tests.live.compat import cpg_program
 from tests.live.compat.test_cpg import LARGE, Program
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +33,7 @@ def former(tmp_path_factory: pytest.TempPathFactory) -> OtherVersion:
         return OtherVersion.former(tmp_path_factory.mktemp("former"))
     except LookupError as error:
         pytest.skip(
-            f"the sources of the previous version ({COMMIT[:12]}) are missing: this needs {HISTORY} "
+            f"the sources of the previous version ({COMMIT[:12]}) are missing: this needs git and the whole history "
             f"(`git fetch --unshallow` completes a shallow clone): {error}"
         )
 
@@ -138,7 +136,6 @@ def test_an_upgrade_node_by_node_and_back_loses_no_write(former: OtherVersion, c
     assert [former.is_running(cluster, node) for node in (1, 2, 3)] == [True] * 3
 
 
-@pytest.mark.turn(4)
 @pytest.mark.parametrize(("upgraded", "rotates"), [((1,), 1), ((1, 2), 3)])
 def test_a_ring_of_both_versions_is_fully_functional(
     former: OtherVersion, cluster: Cluster, upgraded: tuple[int, ...], rotates: int
@@ -162,7 +159,6 @@ def test_a_ring_of_both_versions_is_fully_functional(
             assert [client.cat(f"from-{other}")["data"] for other in (1, 2, 3)] == [b"1", b"2", b"3"]
 
 
-@pytest.mark.turn(4)
 def test_new_features_do_not_disturb_an_older_member(former: OtherVersion, cluster: Cluster) -> None:
     """Status values and log entries work between upgraded nodes and do not affect an older member."""
     for node in (1, 2):
@@ -183,8 +179,7 @@ def test_new_features_do_not_disturb_an_older_member(former: OtherVersion, clust
     assert cluster.ring() == ring
 
 
-@pytest.mark.turn(4)
-@pytest.mark.skipif(os.geteuid() != 0 or not cpg_program.NAME, reason="needs root and libcpg")
+@pytest.mark.needs("root", "libcpg")
 def test_a_program_of_corosync_runs_while_the_others_are_upgraded(
     former: OtherVersion, cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -282,7 +277,6 @@ def test_a_version_that_cannot_read_the_store_does_not_start(tmp_path: Path) -> 
             actions.down(name, keep=False)
 
 
-@pytest.mark.turn(4)
 def test_clients_work_with_daemons_of_the_other_version(former: OtherVersion, cluster: Cluster) -> None:
     """Clients and daemons of both versions work together in both directions."""
     upgrade(former, cluster, 1)
@@ -302,7 +296,6 @@ def test_clients_work_with_daemons_of_the_other_version(former: OtherVersion, cl
         assert next(old.watch(revision=known))["path"] == "ours"
 
 
-@pytest.mark.turn(4)
 def test_a_stopped_cluster_can_change_its_version(former: OtherVersion, cluster: Cluster) -> None:
     """After a complete shutdown, either version continues with the other's nodes, configuration, keys and files."""
     with cluster.client(1) as client:
@@ -329,7 +322,6 @@ def test_a_stopped_cluster_can_change_its_version(former: OtherVersion, cluster:
     check_no_damage(cluster)
 
 
-@pytest.mark.turn(4)
 def test_the_former_version_continues_after_local_mode(former: OtherVersion, cluster: Cluster, tmp_path: Path) -> None:
     """The previous version continues with a tree that this version has changed in local mode."""
     with cluster.client(1) as client:
@@ -370,7 +362,6 @@ def ring_number(cluster: Cluster) -> int:
     return int(cluster.ring().split(".")[1], 16)
 
 
-@pytest.mark.turn(4)
 def test_this_version_reads_the_log_of_killed_daemons(former: OtherVersion, cluster: Cluster) -> None:
     """If all daemons of the previous version are killed, this version finds every acknowledged write in their logs."""
     with Writer(cluster, 1, "a") as writer:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,9 +15,8 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=30),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 
 ADDRESSES = range(100, 140)

@@ -6,7 +6,6 @@ The numbers in the test names refer to docs/requirements.md.
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Iterator
 from functools import partial
@@ -18,7 +17,7 @@ from tests.harness.hosts import NamespaceHost, hosts, run_parallel
 from tests.harness.waiting import wait_until
 from tests.live.joining.test_manual import KNOWN, NEW, member_names, run_interactively
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 
 
 @pytest.fixture(scope="module")
@@ -100,7 +99,6 @@ def _has(host: NamespaceHost, text: str) -> bool:
     return host.run_line("cat /etc/pve/storage.cfg", check=False).stdout == text
 
 
-@pytest.mark.turn(4)
 def test_a_removed_host_must_leave_before_it_joins_again(two: list[NamespaceHost]) -> None:
     """`add` on a removed host reports the removal, and works after `leave`."""
     one, two_ = two

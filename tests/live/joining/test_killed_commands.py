@@ -14,15 +14,13 @@ import pytest
 
 from clusterd.client import NotFound
 from tests.harness.hosts import NamespaceHost
-from tests.harness.join_site import SHARE, JoinSite, client_of, make_site
+from tests.harness.join_site import JoinSite, client_of, make_site
 from tests.harness.waiting import wait_until
 from tests.live.joining.test_killed_joins import is_cleaned_up, state_of
-from tests.share import share
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=130),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts of their own need root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 
 
@@ -43,7 +41,7 @@ def kill_at_step(site: JoinSite, host: NamespaceHost, step: int, *words: str) ->
 def test_a_killed_create_can_be_repeated(site: JoinSite) -> None:
     """After being killed, `create` can be run again, and keeps the tree of a host that has left a cluster."""
     host, step, written = site.other, 0, set[str]()
-    for step in share(range(1, 1000), SHARE):
+    for step in range(1, 1000):
         cut, output = kill_at_step(site, host, step, "create", "mine")
         host.ctl("create", "mine")
         with client_of(host) as one:
@@ -60,7 +58,7 @@ def test_a_killed_create_can_be_repeated(site: JoinSite) -> None:
 def test_a_killed_leave_can_be_repeated(site: JoinSite) -> None:
     """After being killed, `leave` can be run again, and the host is then standalone with a copy of the tree."""
     host, step = site.host, 0
-    for step in share(range(1, 1000), SHARE):
+    for step in range(1, 1000):
         site.join(host)
         with client_of(site.member) as one:
             one.put("shared", str(step).encode())
@@ -108,7 +106,7 @@ def test_a_killed_leave_is_completed_by_the_next_command(site: JoinSite) -> None
 def test_a_killed_delnode_can_be_repeated(site: JoinSite) -> None:
     """After being killed, `delnode` can be run again: it removes the node, or reports that it is already removed."""
     host, step = site.host, 0
-    for step in share(range(1, 1000), SHARE):
+    for step in range(1, 1000):
         site.join(host)
         cut, output = kill_at_step(site, site.member, step, "delnode", "hp2", "--leave", "--yes")
         site.member.ctl("delnode", "hp2", "--leave", "--yes")
@@ -130,7 +128,7 @@ def test_a_killed_restore_leaves_the_host_as_it_was(site: JoinSite, tmp_path: Pa
         one.put("shared", b"x")
     site.member.ctl("backup", file, "--key", public)
     restore = ("restore", file, "--identity", str(key), "--as", "hp1", "--link0", host.address(), "--yes")
-    for step in share(range(1, 1000), SHARE):
+    for step in range(1, 1000):
         before = state_of(host)
         cut, output = kill_at_step(site, host, step, *restore)
         wait_until(lambda: is_cleaned_up(host))

@@ -18,14 +18,12 @@ import pytest
 
 from clusterd.client import ClientError
 from tests.harness.hosts import NamespaceHost
-from tests.harness.join_site import PATIENCE, SHARE, START, JoinSite, client_of, make_site
+from tests.harness.join_site import PATIENCE, START, JoinSite, client_of, make_site
 from tests.harness.waiting import wait_until
-from tests.share import share, whole
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=90),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts of their own need root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 
 
@@ -73,11 +71,11 @@ def _real_deadline(site: JoinSite) -> None:
     site.patient.touch()
 
 
-@pytest.mark.timeout(600 if whole() else 120)
+@pytest.mark.timeout(600)
 def test_a_killed_join_is_rolled_back(site: JoinSite):
     """Wherever `add` is killed, both sides are unchanged or the host is a node, and the member never loses quorum."""
     host, steps, joined, status = site.host, 0, 0, -9
-    for steps in share(range(1, 1000), SHARE):
+    for steps in range(1, 1000):
         before = state_of(host)
         status, output = site.finish(site.start_join(host, steps))
         step = f"{steps}: {site.count.read_text().split()[-1]}: {output}"

@@ -7,7 +7,6 @@ and `test`, which hp5 creates, uses the second and third. These hosts have no sy
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterator
 from functools import partial
@@ -18,9 +17,8 @@ from tests.harness.hosts import NamespaceHost, hosts, run_parallel
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=50),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 PASSWORD = "correct horse"
 NEW = {"New password": PASSWORD, "Repeat": PASSWORD}

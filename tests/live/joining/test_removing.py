@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 import time
@@ -17,7 +16,7 @@ from tests.harness.hosts import NamespaceHost
 from tests.harness.join_site import START, JoinSite, client_of, make_site
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="hosts of their own need root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 
 
 @pytest.fixture
@@ -36,7 +35,6 @@ def power_on(host: NamespaceHost) -> None:
     host.run(sys.executable, "-c", START)
 
 
-@pytest.mark.turn(4)
 def test_a_removed_node_stays_outside_and_an_absent_one_returns(site: JoinSite):
     """A node removed while it was off is told so and stays outside, whereas a node that was only off rejoins."""
     removed, away = site.more[0], site.other
@@ -73,7 +71,6 @@ def test_a_removed_node_stays_outside_and_an_absent_one_returns(site: JoinSite):
     assert bytes(client_of(removed).cat("before")["data"]) == b"x", "its files must survive"
 
 
-@pytest.mark.turn(4)
 def test_writes_on_a_removed_node_get_an_outcome(site: JoinSite):
     """Each write on a node that is being removed succeeds or is refused, and the others never lose quorum."""
     for host, name in ((site.more[0], "hp4"), (site.other, "hp3"), (site.host, "hp2")):
@@ -101,7 +98,6 @@ def test_writes_on_a_removed_node_get_an_outcome(site: JoinSite):
     assert site.quorum_losses() == []
 
 
-@pytest.mark.turn(4)
 def test_both_nodes_continue_after_a_removal_with_two_node(tmp_path: Path):
     """With two_node, both nodes continue on their own after one of them has left with `leave --alone`."""
     with make_site(tmp_path, ["hp1", "hp2", "hp3"]) as site:

@@ -16,10 +16,9 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.processes import ROOT
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=60),
+    pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root"),
+    pytest.mark.needs("root"),
 ]
 
 
@@ -54,7 +53,6 @@ def test_repeated_commands_change_nothing(tmp_path: Path) -> None:
 
 def test_a_playbook_builds_a_cluster_and_then_changes_nothing(tmp_path: Path) -> None:
     """The playbook in docs/ansible.md can be run again at any time."""
-    pytest.importorskip("ansible")
     playbook = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/ansible.md").read_text(), re.DOTALL)[0]
     (tmp_path / "cluster.yml").write_text(playbook)
     with hosts(tmp_path, ["hp1", "hp2", "hp3"]) as made:

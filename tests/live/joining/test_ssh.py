@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -13,9 +11,9 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can simulate hosts"),
-    pytest.mark.skipif(shutil.which("sshd", path="/usr/sbin") is None, reason="openssh-server is missing"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
+    pytest.mark.needs("sshd"),
 ]
 BATCH = "ssh", "-o", "BatchMode=yes"
 

@@ -19,7 +19,7 @@ from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 from tests.harness.wired_cluster import start_wired_cluster
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 CLUSTERCTL = [sys.executable, "-m", "clusterd.cli.main"]
 HERE = {**os.environ, "CLUSTERD_SOCKET": "/nowhere/clusterd.sock"}
 """An environment in which clusterctl finds no daemon on this machine."""
@@ -138,7 +138,6 @@ def test_a_closed_port_and_a_port_in_use_are_reported(hosts: list[str]) -> None:
     assert "UDP port 5405 is in use by " in stderr and "(process " in stderr
 
 
-@pytest.mark.turn(4)
 def test_a_blocked_port_between_members_is_reported(tmp_path: Path) -> None:
     """A port that a firewall blocks between two members is reported on both sides, with the direction."""
     with start_wired_cluster(tmp_path / "wired") as (cluster, wires):
@@ -158,7 +157,6 @@ def paths_down(cluster: Cluster, node: int) -> set[tuple[int, int]]:
     return {(row["peer"], row["link"]) for row in cluster.links(node)["links"] if row["state"] != "up"}
 
 
-@pytest.mark.turn(4)
 def test_a_member_listens_on_its_own_ports(three: Cluster) -> None:
     """A member can listen on the ports that it already uses, while another member measures the network to it."""
     command = [*CLUSTERCTL, "--socket", three.lab.socket(2), "check-network", "--listen", "--json"]

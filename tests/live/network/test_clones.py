@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
@@ -15,9 +14,8 @@ from tests.harness.waiting import wait_until
 from tests.harness.wired_cluster import WiredLab, start_wired_cluster
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4),
-    pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 TEXT = "two machines run as n3: one is a clone of the other"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +15,7 @@ from tests.harness.cluster import Cluster, Writer
 from tests.harness.networks import clusterctl_inside, namespaces, run_inside
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
@@ -42,7 +41,6 @@ def check_rings_stable(cluster: Cluster, seconds: float) -> None:
         time.sleep(0.1)
 
 
-@pytest.mark.turn(4)
 def test_a_cluster_survives_cut_links_and_nodes(lab: Lab) -> None:
     """A cluster survives the loss of a link, a node, the path between two nodes, and one direction of that path."""
     cluster = lab(3)
@@ -84,8 +82,7 @@ def test_a_cluster_survives_cut_links_and_nodes(lab: Lab) -> None:
     cluster.wait_equal()
 
 
-@pytest.mark.turn(4)
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+@pytest.mark.needs("root", "nft")
 def test_a_firewall_has_the_same_effect_as_a_cut(tmp_path: Path) -> None:
     """Firewall rules for the same addresses have the same effect as the cuts of a lab."""
     name = f"live-nft-{os.getpid()}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 
 import pytest
@@ -10,8 +9,8 @@ import pytest
 from tests.harness.networks import ip, namespaces, run_inside
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 _SCRIPT = "from clusterd.host.duplicate_addresses import find_duplicates as f; print(f({'10.9.0.1': 'eth0'}))"
 

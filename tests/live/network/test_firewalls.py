@@ -6,9 +6,7 @@ The numbers in the test names refer to docs/requirements.md.
 from __future__ import annotations
 
 import json
-import os
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -17,8 +15,8 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft"),
+    pytest.mark.full,
+    pytest.mark.needs("root", "nft"),
 ]
 STATEFUL = """
 flush ruleset
@@ -75,7 +73,6 @@ def test_a_host_joins_from_behind_its_firewall(tmp_path: Path) -> None:
         wait_until(lambda: links(two) == {0: "up", 1: "up"})
 
 
-@pytest.mark.turn(4)
 def test_r131_nftables_follows_the_cluster(tmp_path: Path) -> None:
     """The ports in use are open to the members on each link, even after a reload of the rules, and are closed again."""
     with hosts(tmp_path, ["hp1", "hp2"], networks=2) as (one, two):
@@ -117,8 +114,7 @@ def test_r131_nftables_follows_the_cluster(tmp_path: Path) -> None:
         wait_until(lambda: not opened(one) and not opened(two))
 
 
-@pytest.mark.turn(4)
-@pytest.mark.skipif(shutil.which("ufw") is None, reason="ufw is not installed")
+@pytest.mark.needs("ufw")
 def test_r131_ufw_follows_the_cluster(tmp_path: Path) -> None:
     """With ufw, the rules are in the chains of iptables, which can still read them."""
     with hosts(tmp_path, ["hp1", "hp2"]) as (one, two):
@@ -140,8 +136,7 @@ def test_r131_ufw_follows_the_cluster(tmp_path: Path) -> None:
         assert not opened(one)
 
 
-@pytest.mark.turn(4)
-@pytest.mark.skipif(shutil.which("firewalld") is None, reason="firewalld is not installed")
+@pytest.mark.needs("firewalld")
 def test_r131_firewalld_follows_the_cluster(tmp_path: Path) -> None:
     """firewalld gets rich rules for its zones, also after it has discarded them in a reload."""
     with hosts(tmp_path, ["hp1", "hp2"]) as (one, two):

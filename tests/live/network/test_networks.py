@@ -11,7 +11,7 @@ from tests.harness.networks import ip
 from tests.harness.waiting import wait_until
 from tests.harness.wired_cluster import start_wired_cluster
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 
 
 def test_a_cluster_works_over_ipv6_and_mixed_mtus(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ import asyncio
 import ctypes
 import fcntl
 import os
-import shutil
 import socket
 import struct
 from pathlib import Path
@@ -25,8 +24,8 @@ from transport.io.udp import Datagram, UdpSockets
 from transport.link.status import SINGLE
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft"),
+    pytest.mark.full,
+    pytest.mark.needs("root", "nft"),
 ]
 SIOCETHTOOL, ETHTOOL_STSO, ETHTOOL_SGRO = 0x8946, 0x1F, 0x2C  # linux/sockios.h, linux/ethtool.h
 
@@ -38,7 +37,6 @@ def drop_longer(space: str, size: int) -> None:
     run_inside(space, "nft", f"add rule ip wall in udp dport 5405-5412 meta length > {size} drop")
 
 
-@pytest.mark.turn(4)
 @pytest.mark.parametrize("longest", [1400, 5000])
 def test_writes_and_changes_continue_when_long_packets_are_dropped(tmp_path: Path, longest: int) -> None:
     """Large files are written on every node, `links` names the reason, and a configuration change is confirmed."""

@@ -16,7 +16,7 @@ from tests.transport.io.test_links_over_udp import HEAD, Host, clock
 from transport.io.udp import Datagram
 from transport.link.status import PathRow
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 PATIENCE = 20.0  # seconds to wait for things that normally take one or two
 DATA = b"\x09"  # not a link message, so it counts as ring data
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import sys
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 from tests.harness.hosts import hosts
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="not root: no network namespaces")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 
 ASK = """
 from clusterd.host.interfaces import list_addresses
@@ -21,7 +20,6 @@ print(find_clusters(list_addresses(), 8006))
 """
 
 
-@pytest.mark.turn(4)
 def test_two_clusters_with_one_name_are_independent(tmp_path: Path):
     """Two clusters with the same name work independently, and `create` and `rename` warn about it."""
     with hosts(tmp_path, ["hp1", "hp2"]) as (one, other):

@@ -23,7 +23,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import killed_at_end, start_daemon
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Make = Callable[..., Cluster]
 
 FLOOD = 20_000
@@ -126,6 +126,7 @@ def test_hostile_datagrams_are_counted_and_dropped(three: Cluster) -> None:
     assert "Traceback" not in cluster.log(1)
 
 
+@pytest.mark.fast
 def test_hostile_bytes_on_the_local_socket_affect_no_other_client(lab: Make) -> None:
     """Garbage, oversized and incomplete frames on the local socket do not affect other clients."""
     cluster = lab(1)
@@ -164,7 +165,6 @@ def test_hostile_bytes_on_the_local_socket_affect_no_other_client(lab: Make) -> 
     assert "Traceback" not in cluster.log(1)
 
 
-@pytest.mark.turn(4)
 def test_idle_connections_do_not_block_others(lab: Make) -> None:
     """Thousands of idle connections are refused or closed in time, so that other clients can connect."""
     cluster = lab(1)

@@ -11,7 +11,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import start_daemon
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 def test_a_blocked_loop_reports_the_function(lab: Callable[..., Cluster], tmp_path: Path) -> None:

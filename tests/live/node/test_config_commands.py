@@ -14,7 +14,7 @@ import pytest
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +38,6 @@ def wait_on_every_node(cluster: Cluster, value: Callable[[Any], object], wanted:
         wait_until(lambda node=node: value(cluster.status(node)) == wanted, f"{wanted} on node {node}")
 
 
-@pytest.mark.turn(4)
 def test_r158_a_link_is_added_and_removed(changed: Cluster) -> None:
     """One command adds a link on all nodes, and a higher priority moves the traffic to it immediately."""
     base = changed.status(1)["nodes"][0]["addresses"][0].split(".")[1]
@@ -50,7 +49,6 @@ def test_r158_a_link_is_added_and_removed(changed: Cluster) -> None:
     wait_on_every_node(changed, lambda status: len(status["nodes"][0]["addresses"]), 1)
 
 
-@pytest.mark.turn(4)
 def test_v23_address_and_names_can_be_changed(changed: Cluster) -> None:
     """A node's address and name and the cluster's name can be changed while the cluster runs."""
     code, answer, _ = changed.ctl(1, "set-address", "n2", "192.0.2.9")
@@ -68,7 +66,6 @@ def test_v23_address_and_names_can_be_changed(changed: Cluster) -> None:
         assert client.cat("nodes/hp3/priv/mine")["data"] == b"x"
 
 
-@pytest.mark.turn(4)
 def test_r009_votes_and_settings_can_be_changed(changed: Cluster) -> None:
     """Votes and settings can be changed, but an unknown key is refused."""
     run_confirmed(changed, "set-votes", "n1", "3")

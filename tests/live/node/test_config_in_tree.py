@@ -12,7 +12,7 @@ from clusterd.reconfig.tree_requests import PATH
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 NEW = f"{PATH}.new"
 
 
@@ -31,7 +31,6 @@ def read_from_tree(cluster: Cluster, node: int) -> str:
         return client.cat(PATH)["data"].decode()
 
 
-@pytest.mark.turn(4)
 def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
     """A valid text that is saved in the tree becomes active on all nodes, and an invalid one changes nothing."""
     cluster = lab(3, "totem.token=1000")

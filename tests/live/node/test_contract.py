@@ -18,7 +18,7 @@ from clusterd import build
 from tests.harness.cluster import Cluster, clusterctl, labs
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(240)]
 
 FLOAT, INT, STR, BOOL = float, int, str, bool
 
@@ -233,6 +233,7 @@ def is_sorted_by(rows: list[Any], *keys: str) -> bool:
     return order == sorted(order)
 
 
+@pytest.mark.fast
 def test_status_commands(cluster: Cluster) -> None:
     """The status commands print the promised fields, and lists are sorted by id."""
     status = run_command(cluster, "status", STATUS)
@@ -275,6 +276,7 @@ def test_problems_of_all_nodes(cluster: Cluster) -> None:
     wait_until(lambda: found(1) == [], "no problem again")
 
 
+@pytest.mark.fast
 def test_file_commands(cluster: Cluster) -> None:
     """The file commands print the promised fields, and each change increases the revision by one."""
     assert run_command(cluster, "fs mkdir contract", CHANGED)["path"] == "contract"
@@ -329,6 +331,7 @@ def test_errors(cluster: Cluster, line: str, status: int, code: str) -> None:
     assert run_command(cluster, line, ERROR, status)["error"]["code"] == code
 
 
+@pytest.mark.fast
 def test_same_revision_is_same_digest(cluster: Cluster) -> None:
     """Two synced nodes have the same digest if and only if they have the same revision."""
     run_command(cluster, "fs put digest", WRITTEN, stdin=b"x")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from typing import Any
@@ -14,9 +13,9 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import ROOT
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.alone,
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user"),
+    pytest.mark.needs("root"),
 ]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,7 +12,7 @@ from tests.harness.hosts import NamespaceHost
 from tests.harness.join_site import make_site
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 class Journal:
@@ -74,7 +73,7 @@ def test_a_clean_stop_is_one_line(three: Cluster) -> None:
     assert len(lines) == 1 and lines[0].endswith("info    stopping"), lines
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root")
+@pytest.mark.needs("root")
 def test_a_host_that_joins_and_leaves_is_at_most_six_lines_each_time(tmp_path: Path) -> None:
     """The daemon, the mount and the web service of the member are counted together."""
 

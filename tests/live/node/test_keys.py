@@ -9,14 +9,13 @@ import pytest
 from tests.harness.cluster import Cluster, Writer, check_written
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 def authkey(cluster: Cluster, node: int) -> bytes:
     return (Path(cluster.lab.node_dir(node)) / "authkey").read_bytes()
 
 
-@pytest.mark.turn(4)
 def test_a_node_with_a_wrong_key_stays_outside(three: Cluster) -> None:
     """A node with a wrong cluster key cannot join, does not affect the others, and joins once it has the right one."""
     cluster = three
@@ -43,7 +42,6 @@ def test_a_node_with_a_wrong_key_stays_outside(three: Cluster) -> None:
     cluster.wait_complete()
 
 
-@pytest.mark.turn(4)
 def test_a_rotation_during_writes_loses_no_write(three: Cluster) -> None:
     """A key rotation neither interrupts writes nor changes the ring. A node that was off gets the new key later."""
     cluster = three

@@ -18,7 +18,7 @@ import pytest
 from clusterd.lab import layout
 from tests.harness.processes import ROOT
 
-pytestmark = [pytest.mark.live, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(240)]
 
 
 class LabCommand:
@@ -212,7 +212,6 @@ def test_addresses_in_use_are_refused(tmp_path: Path):
     assert not Path(layout.path_of_lab(ctl.name) + ".lock").exists()
 
 
-@pytest.mark.turn(4)
 def test_the_demo_succeeds_and_cleans_up():
     """Every step of the demo succeeds, and nothing is left behind."""
     done = subprocess.run(
@@ -224,7 +223,6 @@ def test_the_demo_succeeds_and_cleans_up():
     assert "all steps succeeded" in done.stdout
 
 
-@pytest.mark.turn(4)
 def test_an_interrupted_demo_cleans_up():
     """Ctrl-C during the demo leaves neither daemons nor directories behind."""
     demo = subprocess.Popen(

@@ -8,11 +8,10 @@ import pytest
 
 from tests.harness.cluster import Cluster
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
-@pytest.mark.turn(4)
 @pytest.mark.parametrize("nodes", [5, 9])
 def test_all_survivors_of_a_large_cluster_agree(lab: Lab, nodes: int) -> None:
     """All survivors report a verdict without the dead node. The time is only printed."""

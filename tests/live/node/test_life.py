@@ -11,10 +11,11 @@ from clusterd.client import NoQuorum, OutcomeUnknown
 from tests.harness.cluster import Cluster, Writer
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
+@pytest.mark.fast
 def test_a_cluster_survives_one_dead_node_and_recovers_from_two(three: Cluster) -> None:
     """Writes continue with one dead node and are refused with two. Returning nodes get all changes."""
     cluster = three
@@ -54,6 +55,7 @@ def test_a_cluster_survives_one_dead_node_and_recovers_from_two(three: Cluster) 
         assert client.cat("greeting", linearizable=True)["data"] == b"one is away"
 
 
+@pytest.mark.fast
 def test_acknowledged_writes_survive_kills(three: Cluster) -> None:
     """No acknowledged write is lost if one node, and then all nodes, die during writes."""
     cluster = three
@@ -79,7 +81,6 @@ def test_acknowledged_writes_survive_kills(three: Cluster) -> None:
             assert int(client.cat(path)["data"]) >= int(data)  # a later write may have happened without an answer
 
 
-@pytest.mark.turn(4)
 def test_a_node_that_leaves_cleanly_is_not_missed(lab: Lab) -> None:
     """After SIGTERM to one node, the others continue before the token timeout. All nodes can leave one by one."""
     cluster = lab(3, "totem.token=3000")
@@ -101,7 +102,6 @@ def test_a_node_that_leaves_cleanly_is_not_missed(lab: Lab) -> None:
     assert cluster.wait_equal() == before
 
 
-@pytest.mark.turn(4)
 def test_a_paused_node_resumes_without_quorum_and_rejoins(lab: Lab) -> None:
     """A node that was paused for too long first reports that it is not quorate, then rejoins without a restart."""
     cluster = lab(3, "totem.token=1500")

@@ -16,7 +16,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 class LockedCommand:

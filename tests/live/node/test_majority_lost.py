@@ -12,7 +12,7 @@ import pytest
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 PROMPT = 5.0
 """Seconds that a command may take. None may wait for a dead node, or for a lock that a dead node holds."""
@@ -53,7 +53,6 @@ def remove_nodes(cluster: Cluster, *nodes: int) -> None:
     assert cluster.status(1)["store"]["writable"]
 
 
-@pytest.mark.turn(4)
 @pytest.mark.parametrize("one_by_one", [False, True])
 def test_one_survivor_of_three_can_continue_alone(lab: Lab, one_by_one: bool) -> None:
     """After `expected 1`, the last of three nodes can change the configuration and remove the others."""
@@ -83,6 +82,7 @@ def test_one_survivor_of_three_can_continue_alone(lab: Lab, one_by_one: bool) ->
         assert client.cat("kept")["data"] == b"before"
 
 
+@pytest.mark.fast
 def test_one_survivor_of_two_can_continue_alone(lab: Lab) -> None:
     """After `expected 1`, the last of two nodes can remove the other one."""
     cluster = lab(2)
@@ -92,7 +92,6 @@ def test_one_survivor_of_two_can_continue_alone(lab: Lab) -> None:
     run_promptly(cluster, "fs", "put", "after", stdin=b"alone")
 
 
-@pytest.mark.turn(4)
 def test_two_survivors_of_five_can_remove_the_others(lab: Lab) -> None:
     """After `expected 2`, two survivors of five can remove the others one by one."""
     cluster = lab(5, links=1)
@@ -106,7 +105,6 @@ def test_two_survivors_of_five_can_remove_the_others(lab: Lab) -> None:
     assert cluster.status(2)["cluster"]["config_version"] == 4
 
 
-@pytest.mark.turn(4)
 def test_nodes_given_up_for_dead_can_return(lab: Lab) -> None:
     """Nodes that return get the configuration that was changed without them, and expected votes rise again."""
     cluster = lab(3)
@@ -136,7 +134,6 @@ def recover(cluster: Cluster, node: int) -> dict[str, object]:
     return answer
 
 
-@pytest.mark.turn(4)
 def test_recover_makes_the_survivors_the_cluster(lab: Lab) -> None:
     """After `recover`, the survivors are a complete cluster, and a removed node that returns stays outside."""
     cluster = lab(5, links=1)
@@ -161,7 +158,6 @@ def test_recover_makes_the_survivors_the_cluster(lab: Lab) -> None:
         assert (client.cat("kept")["data"], client.cat("after")["data"]) == (b"before", b"two")
 
 
-@pytest.mark.turn(4)
 def test_a_disconnected_majority_survives_a_recovery_without_it(lab: Lab) -> None:
     """A majority that was only disconnected continues although the others have been recovered without it."""
     cluster = lab(5, links=1)
@@ -181,7 +177,6 @@ def test_a_disconnected_majority_survives_a_recovery_without_it(lab: Lab) -> Non
     wait_until(lambda: cluster.status(3)["cluster"]["removed"], "alone")
 
 
-@pytest.mark.turn(4)
 def test_recover_can_choose_the_last_good_copy(lab: Lab) -> None:
     """If three of five disks are lost, `recover` makes the last good copy authoritative, and refuses a damaged one."""
     cluster = lab(5, links=1)

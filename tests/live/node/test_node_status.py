@@ -10,7 +10,7 @@ import pytest
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 def run_successfully(cluster: Cluster, node: int, *words: str) -> Any:
@@ -30,7 +30,6 @@ def read_special_file(cluster: Cluster, node: int, name: str) -> Any:
         return json.loads(client.special(name)["text"])
 
 
-@pytest.mark.turn(4)
 def test_values_end_with_a_daemon_but_the_log_returns(three: Cluster) -> None:
     """After a daemon crashes, its status values disappear, but it gets the cluster log back from the others."""
     run_successfully(three, 1, "value", "set", "kv/a", "of 1")

@@ -13,7 +13,7 @@ from tests.harness.cluster import Cluster, labs
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(120)]
 
 
 def pvecm(cluster: Cluster, node: int, command: str) -> tuple[int, list[str]]:
@@ -57,7 +57,6 @@ def test_as_many_nodes_can_fail_as_predicted(tmp_path: Path) -> None:
         assert pvecm(cluster, 1, "nodes")[1][-2:] == ["         1          1 n1 (local)", "         2          1 n2"]
 
 
-@pytest.mark.turn(4)
 def test_a_removed_node_cannot_form_a_cluster(tmp_path: Path) -> None:
     """No command makes a removed node quorate, but it is an ordinary member once it is listed again."""
     with labs(tmp_path) as up:
@@ -82,7 +81,6 @@ def test_a_removed_node_cannot_form_a_cluster(tmp_path: Path) -> None:
         assert cluster.status(3)["cluster"]["removed"] is None
 
 
-@pytest.mark.turn(4)
 def test_a_recovered_minority_does_not_remove_the_majority(tmp_path: Path) -> None:
     """A majority continues when it meets a node that was recovered without it, and its nodes are not asked to leave."""
     with labs(tmp_path) as up:

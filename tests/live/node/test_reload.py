@@ -19,7 +19,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
@@ -117,6 +117,7 @@ def test_a_returning_member_gets_the_new_configuration(reloaded: Cluster) -> Non
     cluster.wait_equal()
 
 
+@pytest.mark.fast
 def test_settings_change_on_all_running_nodes(reloaded: Cluster) -> None:
     """A reload changes the token timeout, priorities and votes on all nodes without a new ring."""
     cluster = reloaded
@@ -152,7 +153,6 @@ def test_settings_change_on_all_running_nodes(reloaded: Cluster) -> None:
     assert (code, answer["changed"]) == (0, [])
 
 
-@pytest.mark.turn(4)
 def test_a_node_is_added_and_another_removed(lab: Lab) -> None:
     """An added node with an empty disk becomes a full member, and a removed one exits and stays outside."""
     cluster = lab(3)

@@ -23,9 +23,9 @@ from tests.harness.processes import ROOT, start_process
 from tests.harness.units import NOBODY, PACKAGES, python_for_all_users
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Make = Callable[..., Cluster]
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="another user needs root")
+needs_root = pytest.mark.needs("root")
 
 
 def command_as_nobody(*limits: str) -> tuple[list[str], dict[str, str]]:
@@ -88,6 +88,7 @@ def run_single_daemon(directory: Path, *settings: str) -> Iterator[SingleDaemon]
                 daemon.process.wait()
 
 
+@pytest.mark.fast
 def test_a_daemon_notifies_systemd_and_refuses_a_second_one(tmp_path: Path) -> None:
     """systemd is notified of each phase, and a second daemon with the same state or socket exits with an error."""
     with run_single_daemon(tmp_path / "d") as daemon:

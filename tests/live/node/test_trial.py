@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -17,12 +16,11 @@ from tests.harness.networks import clusterctl_inside, namespaces
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft"),
+    pytest.mark.full,
+    pytest.mark.needs("root", "nft"),
 ]
 
 
-@pytest.mark.turn(4)
 def test_addresses_that_do_not_work_for_one_node_are_rolled_back(tmp_path: Path) -> None:
     """If a firewall blocks the new address of one node, all nodes return to the old ones, and no write is lost."""
     with lab_with_a_blocked_address(tmp_path) as (_, cluster, base):
@@ -57,7 +55,6 @@ def test_addresses_that_do_not_work_for_one_node_are_rolled_back(tmp_path: Path)
         assert re.search(line, cluster.log(1))
 
 
-@pytest.mark.turn(4)
 def test_a_reload_that_works_is_confirmed(tmp_path: Path) -> None:
     """New addresses that work are confirmed and kept."""
     name = f"live-trial-{os.getpid()}-b"

@@ -19,15 +19,12 @@ from tests.harness.hosts import NamespaceHost
 from tests.harness.join_site import client_of
 from tests.harness.pacemaker import Pacemaker
 from tests.harness.waiting import wait_until
-from tests.share import whole
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(8, seconds=150),
-    pytest.mark.timeout(3600 if whole() else 600),
-    pytest.mark.skipif(bool(pacemaker.missing()), reason=pacemaker.missing()),
+    pytest.mark.full,
+    pytest.mark.timeout(3600),
+    pacemaker.needs_pacemaker,
 ]
-PAUSES, DEATHS = (100, 20) if whole() else (4, 1)
 
 
 @pytest.fixture(scope="module")
@@ -100,11 +97,12 @@ def test_pcs_reloads_the_configuration(cluster: Pacemaker) -> None:
     assert "Corosync reloaded" in host.run_line("pcs cluster reload corosync 2>&1").stdout
 
 
-def test_pauses_fence_nobody(cluster: Pacemaker) -> None:
+@pytest.mark.parametrize("pauses", [pytest.param(2, marks=pytest.mark.system), 100])
+def test_pauses_fence_nobody(cluster: Pacemaker, pauses: int) -> None:
     """Pacemaker learns of no lost node or quorum when clusterd is stopped for up to 2.5 s, as with corosync."""
     before, choose = cluster.losses(), random.Random(1)
     with busy(cluster.hosts):
-        for _ in range(PAUSES):
+        for _ in range(pauses):
             host = choose.choice(cluster.hosts)
             with client_of(host) as client:
                 pid = client.status()["node"]["pid"]
@@ -114,10 +112,15 @@ def test_pauses_fence_nobody(cluster: Pacemaker) -> None:
     assert (cluster.losses(), cluster.fenced) == (before, [])
 
 
-def test_each_dead_node_is_fenced(cluster: Pacemaker) -> None:
+@pytest.mark.parametrize("deaths", [pytest.param(1, marks=pytest.mark.system), 20])
+def test_each_dead_node_is_fenced(cluster: Pacemaker, deaths: int) -> None:
     """The other nodes order a restart of the node that died, then run its resource."""
     choose = random.Random(2)
-    for number in range(DEATHS):
+    for number in range(deaths):
+        for returning in [one for one in cluster.hosts if not one.pid]:
+            start(returning)
+            cluster.start(returning)
+            cluster.wait_settled()
         here = cluster.location(cluster.hosts[0])
         host = next(one for one in cluster.hosts if one.name in here) if number % 2 == 0 else None
         dead = host or choose.choice(cluster.hosts)
@@ -127,7 +130,3 @@ def test_each_dead_node_is_fenced(cluster: Pacemaker) -> None:
         wait_until(lambda before=before: cluster.fenced != before, timeout=60)
         cluster.wait_settled(*others)
         assert cluster.fenced == [*before, dead.name]
-        if number + 1 < DEATHS:
-            start(dead)
-            cluster.start(dead)
-            cluster.wait_settled()

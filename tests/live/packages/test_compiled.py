@@ -10,10 +10,9 @@ import pytest
 from native.product import COPIES
 from tests.harness.processes import ROOT
 
-pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]  # compiling takes minutes
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]  # compiling takes minutes
 
 
-@pytest.mark.turn(16)
 def test_compiled_daemons_pass_live_tests() -> None:
     """The commands and daemons of these tests run from a compiled copy of the sources."""
     copy = COPIES.find_or_create()

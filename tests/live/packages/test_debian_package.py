@@ -19,10 +19,10 @@ from tests.harness.systemd_host import boot_systemd
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.timeout(1200),  # the first run downloads two systems
-    pytest.mark.skipif(os.geteuid() != 0, reason="only root can create a chroot"),
-    pytest.mark.skipif(shutil.which("mmdebstrap") is None, reason="mmdebstrap is missing"),
+    pytest.mark.needs("root"),
+    pytest.mark.needs("mmdebstrap"),
 ]
 
 BUILD = str(ROOT / "native/deb.sh")
@@ -35,7 +35,7 @@ FAILURE = '[ "$(cat /srv/fail 2>/dev/null)" != {step} ] || {{ rm /srv/fail; kill
 """Kills dpkg from a maintainer script. Then the test kills everything else on the host."""
 
 
-@pytest.fixture(scope="module", params=[pytest.param(release, marks=pytest.mark.turn(16)) for release in ("12", "13")])
+@pytest.fixture(scope="module", params=["12", "13"])
 def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Yield a fresh system whose directory /srv contains version 0 of the package, made for that release, and the
     arbiter's package.

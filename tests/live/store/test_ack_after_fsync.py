@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -24,18 +22,11 @@ from tests.live.store.tracing import (
     trace_processes,
 )
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 NODES = (1, 2, 3)
 MAJORITY = 2
 ONE_BY_ONE, AT_ONCE = 60, 100
-MISSING = (
-    "watching other processes needs root"
-    if os.geteuid()
-    else ""
-    if shutil.which("strace")
-    else "strace is not installed: apt install strace"
-)
 
 
 def write_files(cluster: Cluster) -> list[str]:
@@ -62,10 +53,9 @@ def on_all_disks(cluster: Cluster, revision: int) -> bool:
     return bool(store["durable_revision"] >= revision and store["durable_on"] == list(NODES))
 
 
-@pytest.mark.skipif(bool(MISSING) and os.geteuid() != 0, reason=MISSING)
+@pytest.mark.needs("root", "strace")
 def test_every_fsync_returns_before_its_acknowledgement_leaves(lab: Lab, tmp_path: Path) -> None:
     """Every write is on the required disks before its acknowledgement is sent."""
-    assert not MISSING, MISSING
     cluster = lab(3, "totem.token=5000")  # a traced daemon is slow
     with trace_processes({node: cluster.pid(node) for node in NODES}, tmp_path) as files:
         names = write_files(cluster)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,9 +13,8 @@ from tests.harness.waiting import wait_until
 from tests.live.joining.test_manual import member_names
 
 pytestmark = [
-    pytest.mark.live,
-    pytest.mark.turn(4, seconds=20),
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root"),
+    pytest.mark.full,
+    pytest.mark.needs("root"),
 ]
 
 

@@ -11,7 +11,7 @@ import pytest
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
@@ -27,7 +27,6 @@ def newest_file(cluster: Cluster, pattern: str) -> Path:
     return found[-1]
 
 
-@pytest.mark.turn(4)
 def test_a_node_survives_damage_to_each_file(lab: Lab) -> None:
     """A node with a flipped bit in any file of its state directory recovers, and has the same data as the others."""
     cluster = lab(3)
@@ -65,7 +64,6 @@ def test_a_node_survives_damage_to_each_file(lab: Lab) -> None:
     assert list((cluster.state_dir(2) / "store" / "discarded").glob("*/store/log/*.log"))
 
 
-@pytest.mark.turn(4)
 def test_lost_and_outdated_state_never_leads(lab: Lab) -> None:
     """A node whose store is outdated or lost waits for a good one, and no acknowledged write is lost."""
     cluster = lab(3)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import resource
 import shutil
 import subprocess
@@ -16,8 +15,8 @@ from clusterd.client import Failed, LimitExceeded
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+pytestmark = pytest.mark.full
+needs_root = pytest.mark.needs("root")
 Lab = Callable[..., Cluster]
 SIZE = "3m"
 
@@ -78,7 +77,6 @@ def test_a_node_survives_a_failing_disk(three: Cluster) -> None:
 
 
 @needs_root
-@pytest.mark.turn(4)
 def test_writes_fail_only_with_a_majority_of_full_disks(three: Cluster) -> None:
     """Writes continue with one full disk, are refused with two, and work again once there is room."""
     cluster = three
@@ -128,7 +126,6 @@ def test_writes_fail_only_with_a_majority_of_full_disks(three: Cluster) -> None:
 
 
 @needs_root
-@pytest.mark.turn(4)
 def test_a_read_only_state_directory_prevents_the_start(lab: Lab) -> None:
     """With a read-only state directory, a daemon logs one error and exits with 1. It starts once writes succeed."""
     cluster = lab(1)

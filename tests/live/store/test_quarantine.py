@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -13,7 +12,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 NOBODY = 65534
 
 
@@ -47,7 +46,7 @@ def test_quarantined_files_can_be_restored(lab: Callable[..., Cluster]) -> None:
         assert [client.cat(path)["data"] for path in ("both", "mine")] == [b"one", b"1"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+@pytest.mark.needs("root")
 def test_quarantined_data_is_private(lab: Callable[..., Cluster]) -> None:
     """Another user of the host cannot read quarantined data."""
     cluster = lab(1)

@@ -13,10 +13,11 @@ from clusterd.client import AsyncClient, NoQuorum, OutcomeUnknown
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
+@pytest.mark.fast
 def test_a_repeated_write_is_executed_once(three: Cluster) -> None:
     """A write that is retried with the same operation id, on any node, is executed only once."""
     cluster = three
@@ -47,7 +48,6 @@ def test_a_repeated_write_is_executed_once(three: Cluster) -> None:
     assert (code, answer["outcome"]) == (0, "done")
 
 
-@pytest.mark.turn(4)
 def test_many_large_files_can_be_written_at_once(lab: Lab) -> None:
     """Large files that together exceed the staging limit of every node take turns, and all of them are written."""
     cluster = lab(3, "totem.token=5000")
@@ -69,6 +69,7 @@ def test_many_large_files_can_be_written_at_once(lab: Lab) -> None:
         assert len(client.ls("many")["entries"]) == 48
 
 
+@pytest.mark.fast
 def test_a_refused_write_reports_the_votes(three: Cluster) -> None:
     """The error for a write without quorum states the present and the required votes."""
     cluster = three
@@ -78,7 +79,6 @@ def test_a_refused_write_reports_the_votes(three: Cluster) -> None:
         client.put("a", b"")
 
 
-@pytest.mark.turn(4)
 def test_pending_writes_are_answered_before_a_daemon_stops(lab: Lab) -> None:
     """Each pending request gets an answer before a stopping daemon closes the connection."""
     cluster = lab(3, "totem.token=5000")

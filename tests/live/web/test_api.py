@@ -17,7 +17,7 @@ from tests.harness.cluster import Cluster, labs
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(120)]
 
 MEMORY = 60 << 10
 """The most memory that the web service may use, in KiB."""
@@ -72,6 +72,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         node.process.wait(10)
 
 
+@pytest.mark.fast
 def test_two_programs_do_not_overwrite_each_other(node: Node):
     """The condition is checked where the write is applied, so one of two equal requests fails."""
     _, _, tag = node.request("PUT", "files/shared", b"0")

@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from tests.harness.pages import Pages
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 def test_two_people_edit_the_same_file(pages: Pages) -> None:

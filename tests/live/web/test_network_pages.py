@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.networks import run_inside
 from tests.harness.pages import FLAGS, Pages, accessibility_faults
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 def test_r079_a_link_is_added_in_four_clicks(pages: Pages) -> None:
@@ -36,7 +35,7 @@ def test_r079_a_link_is_added_in_four_clicks(pages: Pages) -> None:
     expect(page.get_by_role("heading", name="Link 2")).to_be_visible()
 
 
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs root and nft")
+@pytest.mark.needs("root", "nft")
 def test_a_change_that_cuts_a_node_off_is_rolled_back(browser: Browser, tmp_path: Path) -> None:
     """The page shows what is missing, and then the rollback with its reason, even if it loses its own connection."""
     starter = tmp_path / "chromium"

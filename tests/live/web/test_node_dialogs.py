@@ -14,7 +14,7 @@ from tests.clusterd.web.browser import Browser
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ The numbers in the test names refer to docs/requirements.md.
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -15,7 +14,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.pages import Pages, accessibility_faults
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="hosts with networks need root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 PATIENCE = 60_000  # milliseconds
 
 

@@ -7,7 +7,7 @@ from playwright.sync_api import Locator, Page, expect
 
 from tests.harness.pages import PHONE, Pages, accessibility_faults
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 ALL = (
     "/",
     "/nodes",
@@ -132,7 +132,6 @@ def test_a_double_click_makes_a_change_once(pages: Pages) -> None:
     expect(page.locator("main [role=status]")).to_contain_text("Done")
 
 
-@pytest.mark.turn(3)
 def test_many_tabs_are_live(pages: Pages) -> None:
     tabs = [pages.open("/files") for _ in range(TABS)]
     with pages.cluster.client(2) as client:
@@ -141,7 +140,6 @@ def test_many_tabs_are_live(pages: Pages) -> None:
         expect(tab.get_by_role("link", name="seen-in-all-tabs")).to_be_visible()
 
 
-@pytest.mark.turn(3)
 def test_pages_and_login_work_without_scripts(pages: Pages) -> None:
     page = pages.open("/login", login=None, java_script_enabled=False)
     page.goto(pages.cluster.ctl(1, "web")[1]["url"])
@@ -151,7 +149,6 @@ def test_pages_and_login_work_without_scripts(pages: Pages) -> None:
         expect(page.get_by_role("navigation").locator("[aria-current]")).to_have_text(name)
 
 
-@pytest.mark.turn(3)
 def test_pages_fit_on_a_phone(pages: Pages) -> None:
     page = pages.open(**PHONE)
     wide = []

@@ -24,9 +24,9 @@ from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.live,
+    pytest.mark.full,
     pytest.mark.timeout(120),
-    pytest.mark.skipif(shutil.which("prometheus") is None, reason="prometheus is not installed"),
+    pytest.mark.needs("prometheus"),
 ]
 
 

@@ -12,7 +12,7 @@ from clusterd.web.app import HERE
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
-pytestmark = pytest.mark.live
+pytestmark = pytest.mark.full
 ORIGIN = "http://screen.test"
 SHOW = """
 ([outputs, rows, columns, size]) => import("/screen.js").then(({Screen}) => {

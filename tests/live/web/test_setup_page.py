@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from pathlib import Path
 from typing import Literal
@@ -14,7 +13,7 @@ from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.setup_page import SetupPage
 from tests.harness.waiting import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="only root can simulate hosts")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 
 
 def members(host: NamespaceHost) -> list[str]:

@@ -17,13 +17,11 @@ import os
 import resource
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
-from math import ceil
 from random import Random
 from types import TracebackType
 from typing import NoReturn, Self
 
 from clusterd.node.node import Node
-from tests.share import number, whole
 from tests.sim.history import Violation
 from tests.sim.stories.wire import Message
 from transport.ids import NodeId
@@ -35,7 +33,7 @@ WAYS = (
     "without power after",
 )  # the ways in which a node may die at an input
 CPU = 60  # seconds of CPU time after which a branch counts as endless; the slowest takes a hundredth of that
-PAIRS_WHOLE = 20  # factor for the number of pairs if all steps are tried
+MORE_PAIRS = 20  # factor for the number of pairs if all steps are tried
 
 
 class LeaveSection(Exception):  # noqa: N818 not an error: a branch leaves the section
@@ -72,9 +70,13 @@ class BranchResult:
 
 
 class Fork:
-    """Creates the copies of a story's process. is_copy: this process is a copy, and exits in `finish`."""
+    """Creates the copies of a story's process. is_copy: this process is a copy, and exits in `finish`.
 
-    def __init__(self) -> None:
+    exhaustive, seed: see Story.
+    """
+
+    def __init__(self, exhaustive: bool = False, seed: int = 0) -> None:
+        self.exhaustive, self.seed = exhaustive, seed
         self.is_copy = False
         self.why = ""  # in a copy: the failure it tests
         self.counts: list[Count] = []
@@ -116,14 +118,13 @@ class Fork:
 class Section:
     """A `with` block whose steps may fail.
 
-    sample: maximum number of branches, spread evenly over all possible failures. Each commit tries different ones, and
-            WHOLE=1 in the environment tries all.
+    sample: maximum number of branches, spread evenly over all possible failures. An exhaustive story tries all.
     pairs:  number of additional branches in which a later step fails too.
     """
 
     def __init__(self, fork: Fork, name: str, what: str, sample: int, pairs: int = 0) -> None:
         self._fork = fork
-        self._random = Random(f"{name} {what} {number()}")
+        self._random = Random(f"{name} {what} {fork.seed}")
         self._what = what
         self._sample = sample
         self._pairs = pairs
@@ -150,12 +151,11 @@ class Section:
     def _choose(self, ways: list[int]) -> None:
         """Choose failures evenly over all steps, and pairs of them with a Random of this section."""
         every = [(step, way) for step, count in enumerate(ways) for way in range(count)]
-        wanted = len(every) if whole() else min(self._sample, len(every))
-        first = number() % max(1, ceil(len(every) / max(1, wanted)))
-        singles = [every[(len(every) * k // wanted + first) % len(every)] for k in range(wanted)]
+        wanted = len(every) if self._fork.exhaustive else min(self._sample, len(every))
+        singles = [every[len(every) * k // wanted] for k in range(wanted)]
         for step, way in singles:
             self._chosen.setdefault(step, []).append((way, 0))
-        pairs = (self._pairs * PAIRS_WHOLE if whole() else self._pairs) if every else 0
+        pairs = (self._pairs * MORE_PAIRS if self._fork.exhaustive else self._pairs) if every else 0
         again = [self._random.choice(every) for _ in range(pairs)]
         for step, way in again:
             self._chosen.setdefault(step, []).append((way, self._random.randint(1, max(1, len(ways) - step))))

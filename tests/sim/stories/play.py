@@ -1,6 +1,6 @@
 """Runs stories without pytest, in a plain process, to find out if they break a promise.
 
-    python -m tests.sim.stories.play [NAME ...] [--whole] [--trace IDS]      default: all
+    python -m tests.sim.stories.play [NAME ...] [--exhaustive] [--seed S] [--trace IDS]      default: all
 
 run_story(NAME) returns the first broken promise, or None. Names are those of the test functions.
 """
@@ -14,7 +14,7 @@ import os
 import sys
 from pathlib import Path
 
-from tests.share import WHOLE
+from tests.sim.cases import seed_of
 from tests.sim.history import Violation
 from tests.sim.stories.story import Story, Teller
 from tests.sim.trace import Print
@@ -51,10 +51,9 @@ def main(arguments: list[str]) -> int:
     )
     parser.add_argument("names", nargs="*", help="stories to run (default: all)")
     parser.add_argument("--trace", default="", help="ids of nodes whose log to show, such as 1,3")
-    parser.add_argument("--whole", action="store_true", help="try every step of the enumerated stories, not a sample")
+    parser.add_argument("--exhaustive", action="store_true", help="try every step of enumerated stories, not a sample")
+    parser.add_argument("--seed", type=seed_of, default=0, help="chooses the pairs of failing steps, in hexadecimal")
     parsed = parser.parse_args(arguments)
-    if parsed.whole:
-        os.environ[WHOLE] = "1"
     known = stories()
     if missing := [name for name in parsed.names if name not in known]:
         parser.error(f"no such story: {', '.join(missing)}; available: {', '.join(known)}")
@@ -62,7 +61,7 @@ def main(arguments: list[str]) -> int:
     failed = 0
     for name in parsed.names or known:
         started = cpu_seconds()
-        story = Story(name, watched)
+        story = Story(name, watched, exhaustive=parsed.exhaustive, seed=parsed.seed)
         broken = story.run(known[name])
         failed += broken is not None
         tried = ", ".join(map(str, story.fork.counts))

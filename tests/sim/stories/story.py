@@ -21,12 +21,24 @@ from transport.ids import NodeId
 
 
 class Story:
-    """The argument of a story. Call it once to create the cluster."""
+    """The argument of a story. Call it once to create the cluster.
 
-    def __init__(self, name: str, watched: frozenset[NodeId] = frozenset(), echo: Print = print) -> None:
+    exhaustive: run the long form, in which every step fails instead of a sample.
+    seed:       chooses the pairs of steps that fail together.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        watched: frozenset[NodeId] = frozenset(),
+        echo: Print = print,
+        exhaustive: bool = False,
+        seed: int = 0,
+    ) -> None:
         self.name = name
+        self.exhaustive = exhaustive
         self.play: StoryCluster | None = None
-        self.fork = Fork()
+        self.fork = Fork(exhaustive, seed)
         self._watched = watched
         self._echo = echo
 

@@ -1,6 +1,6 @@
 """Runs stories once for every step in them, with that step failing (tests/sim/stories/branches.py).
 
-The number of tried steps is printed. WHOLE=1, or `python -m tests.sim.stories.play --whole`, tries all of them.
+The number of tried steps is printed. `make stories` tries all of them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from tests.sim.stories.story import Story
 pytestmark = pytest.mark.timeout(600)  # enough for a busy machine; each takes ten seconds of CPU time
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_message_lost_at_every_step_of_losing_a_node(story: Story) -> None:
     """After the loss of a node a ring forms in time, and no write is lost or repeated, whichever message gets lost.
 
@@ -38,7 +38,7 @@ def test_a_message_lost_at_every_step_of_losing_a_node(story: Story) -> None:
     assert s.retry(last, 2).outcome == "acked"
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_message_lost_at_every_step_of_a_merge(story: Story) -> None:
     """When two parts of a cluster merge and one receives the other's state, no acknowledged write is lost, whichever
     message gets lost."""
@@ -59,7 +59,7 @@ def test_a_message_lost_at_every_step_of_a_merge(story: Story) -> None:
     assert s.visible(kept) == {1, 2, 3}
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_crash_at_every_step_of_recovery_and_of_opening_a_primary(story: Story) -> None:
     """Acknowledged writes survive a crash at any step while a ring recovers messages and a primary opens.
 
@@ -84,7 +84,6 @@ def test_a_crash_at_every_step_of_recovery_and_of_opening_a_primary(story: Story
     assert s.retry(last, 2).outcome == "acked"
 
 
-@pytest.mark.turn(2)
 def test_a_crash_at_every_step_of_a_return(story: Story) -> None:
     """Acknowledged writes survive a crash at any step while a node returns from a power failure and fetches what it is
     missing."""
@@ -105,7 +104,7 @@ def test_a_crash_at_every_step_of_a_return(story: Story) -> None:
     assert s.visible(kept) == {1, 2, 3}
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_crash_at_every_step_of_a_restart_of_all(story: Story) -> None:
     """Acknowledged writes survive a crash at any step while all nodes return from a power failure during a write, with
     logs that end differently."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.story import Story
 
 
@@ -114,6 +116,7 @@ def test_a_member_that_receives_no_messages_leaves_the_ring(story: Story) -> Non
     s.until(lambda: s.ring(1) == {1, 2, 3}, "its return", within=20.0)
 
 
+@pytest.mark.full
 def test_a_needed_member_that_received_no_messages_returns_soon(story: Story) -> None:
     """If the others need its vote, such a node does not stay away for longer each time."""
     s = story(3)

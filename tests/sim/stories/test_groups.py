@@ -6,9 +6,12 @@ gone, nodes that were fenced because a member left and joined in one change, and
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.story import Story
 
 
+@pytest.mark.full
 def test_a_node_that_dies_while_it_joins_stays_in_no_group(story: Story) -> None:
     """Whichever step of its return fails, the members see only processes on nodes of their ring."""
     s = story(3)

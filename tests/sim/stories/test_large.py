@@ -8,7 +8,7 @@ from tests.sim.stories.story import Story
 from transport.config import MANY_NODES
 
 
-@pytest.mark.turn(4)
+@pytest.mark.full
 def test_a_large_cluster_loses_a_node_and_splits(story: Story) -> None:
     """The remaining nodes stay quorate (L2), and no write is lost when the parts merge."""
     count = MANY_NODES + 1

@@ -94,7 +94,7 @@ def test_both_sides_recovered_is_an_alarm_until_one_is_picked(story: Story) -> N
     assert s.quarantined(left) == {1, 2}
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_crash_at_every_step_of_a_recovery(story: Story) -> None:
     """A crash at any step of a recovery leaves the recovery either complete or without effect.
 

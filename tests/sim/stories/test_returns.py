@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.share import whole
+import pytest
+
 from tests.sim.stories.story import Story
 
 
@@ -24,12 +25,13 @@ def test_all_power_off_and_return_one_by_one(story: Story) -> None:
     s.until(lambda: s.visible(kept) == s.visible(more) == {1, 2, 3}, "both to be visible", within=0.2)
 
 
+@pytest.mark.full
 def test_a_node_returns_after_thousands_of_revisions(story: Story) -> None:
-    """A node that returns after 2,000 revisions (10,000 with WHOLE=1) fetches them while the others keep writing.
+    """A node that returns after 2,000 revisions (10,000 if exhaustive) fetches them while the others keep writing.
 
     It never shows older data than before, and counts again afterwards.
     """
-    revisions = 10_000 if whole() else 2000
+    revisions = 10_000 if story.exhaustive else 2000
     s = story(3)
     s.formed()
     before = s.acked(3, "x")
@@ -156,6 +158,7 @@ def test_a_return_after_many_key_rotations(story: Story) -> None:
     assert s.generation(3) == 8
 
 
+@pytest.mark.full
 def test_a_return_after_many_removals(story: Story) -> None:
     """A node returns although the others have removed most of the nodes that it knows, and their keys with them."""
     s = story(8, administered=("remove",))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.story import Story
 
 
@@ -144,6 +146,7 @@ def test_what_is_delivered_behind_a_gap_is_not_logged(story: Story) -> None:
     assert s.visible(kept) == {3, 4, 5}
 
 
+@pytest.mark.full
 def test_needed_nodes_that_could_not_form_a_ring_try_again_soon(story: Story) -> None:
     """Two of three nodes that could not agree on a ring for half a minute have quorum soon after the fault ends."""
     s = story(3)

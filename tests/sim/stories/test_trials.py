@@ -93,7 +93,7 @@ def test_all_lose_power_in_the_window(story: Story) -> None:
     assert s.moved() == set() and {s.version(node) for node in (1, 2, 3)} == {3}
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_message_lost_at_every_step_of_the_confirmation(story: Story) -> None:
     """All nodes keep the change or all roll it back, whichever message gets lost during the confirmation (A5)."""
     s = story(3, administered=("address",), confirm=WINDOW)
@@ -104,7 +104,7 @@ def test_a_message_lost_at_every_step_of_the_confirmation(story: Story) -> None:
         s.until(lambda: not s.unconfirmed(), "the end of the confirmation", within=WINDOW + 20.0)
 
 
-@pytest.mark.turn(2)
+@pytest.mark.full
 def test_a_crash_at_every_step_of_the_confirmation(story: Story) -> None:
     """All nodes keep the change or all roll it back, even if one crashes at any step and returns long after the window
     (A5)."""

@@ -103,10 +103,9 @@ def test_every_datagram_arrives_whole_and_in_order(world: World, family: int, gs
         assert b.sockets.stats.reads == len(sent)
 
 
+@pytest.mark.hardware("UDP offload")
 def test_a_sealed_train_that_arrives_in_one_call_is_joined(world: World) -> None:
     """The core gets one datagram with all pieces."""
-    if not (kernel_supports(supports_gso) and kernel_supports(lambda sock: set_gro(sock, True))):
-        pytest.skip("the kernel does not carry trains")
     a, b = world.open_end("127.99.0.1"), world.open_end("127.99.0.2")
     sealed = SenderKey(1, bytes(32), 0.0).seal_train(bytes(5000), 1400)
     train = cut_train(sealed, HEAD + 1400)

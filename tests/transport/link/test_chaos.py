@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ from tests.transport.link.net import Net, address, config
 from transport.ids import LinkId, NodeId
 
 
+@pytest.mark.full
 @settings(max_examples=6, deadline=None)
 @given(
     seed=st.integers(0, 2**32),
@@ -19,6 +21,14 @@ from transport.ids import LinkId, NodeId
 )
 def test_chaos_then_peace(seed: int, nodes: int, links: int, mode: str, v6: bool) -> None:
     """After cuts, loss, pauses, moved addresses and new settings, every path comes up and has its MTU."""
+    run(seed, nodes, links, mode, v6)
+
+
+def test_chaos_then_peace_between_two_nodes() -> None:
+    run(seed=1, nodes=2, links=2, mode="passive", v6=False)
+
+
+def run(seed: int, nodes: int, links: int, mode: str, v6: bool) -> None:
     net = Net(nodes, links, v6=v6, seed=seed, link_mode=mode)
     rng = net.random
     cuts: set[tuple[NodeId, NodeId, LinkId]] = set()

@@ -64,6 +64,7 @@ def test_the_search_finds_any_path_mtu_to_the_byte(true: int, v6: bool, back: in
     assert net.sent - before <= 202, "found: no more probes"
 
 
+@pytest.mark.full
 @settings(max_examples=6, deadline=None)
 @given(true=st.integers(1280, 9000), seed=st.integers(0, 1000))
 def test_the_search_converges_under_loss(true: int, seed: int) -> None:
@@ -78,6 +79,7 @@ def test_the_search_converges_under_loss(true: int, seed: int) -> None:
     assert mtu_of(net) == true
 
 
+@pytest.mark.full
 @settings(max_examples=30, deadline=None)
 @given(before=st.integers(1600, 9000), ratio=st.floats(0, 1), phase=st.floats(0, 0.2))
 def test_a_drop_under_traffic_is_noticed_within_a_second(before: int, ratio: float, phase: float) -> None:

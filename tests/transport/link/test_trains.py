@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import itertools
 
+import pytest
+
 from tests.transport.link.net import Net, up_net
 from transport.ids import LinkId, NodeId
 from transport.link.events import ReachabilityChange
@@ -120,6 +122,7 @@ def test_random_losses_cause_no_probe_trains() -> None:
     assert trains_sent(net, 0.0) == 0
 
 
+@pytest.mark.full
 def test_a_path_that_loses_most_bursts_but_no_trains_keeps_them() -> None:
     """If a probe train arrives, the losses have another cause. The path is checked less often each time."""
     net = up_net()
@@ -150,6 +153,7 @@ def test_datagrams_too_long_for_a_train_are_checked_one_by_one() -> None:
     assert net.links[1].carries_trains(2, 0)
 
 
+@pytest.mark.full
 def test_many_paths_that_drop_trains_are_found_with_a_few_probe_trains() -> None:
     """One path is checked at a time. Once it has failed, the others send datagrams one by one until their turn."""
     net = up_net(nodes=8, timing={"ping_interval": 0.3, "ping_timeout": 1.2})  # six minutes of pings take long

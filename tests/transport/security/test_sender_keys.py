@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from tests.harness.tiers import first_are_fast
 from tests.transport.security.world import Packet, World, address
 from transport.security import sender_keys
 from transport.security.handshake import SESSION
@@ -266,7 +267,7 @@ def test_two_clock_jumps_need_one_handshake_each() -> None:
         assert all(world.ring_works(1, other) and world.ring_works(other, 1) for other in (2, 3))
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_are_fast(2, range(10)))
 def test_renewal_under_loss_loses_no_member(seed: int) -> None:
     """With a third of all packets lost, every datagram that arrives after the first second can be opened."""
     rng = random.Random(seed)

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.harness.tiers import first_are_fast
 from tests.transport.totem.chaos import run
 
 # Every seed that has ever failed, with the bug it found, then new seeds.
@@ -16,13 +17,13 @@ FAILED = {
 }
 
 
-@pytest.mark.parametrize("seed", [*FAILED, 1005, 3003, 5001])
+@pytest.mark.parametrize("seed", first_are_fast(3, [*FAILED, 1005, 3003, 5001]))
 def test_seed(seed: int) -> None:
     """A run respects E1 to E15 and the leases, and ends with one ring of all nodes."""
     run(seed, seconds=8.0)
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_the_runs_include_recoveries_and_merges() -> None:
     """The seeds include recoveries and merges, without which the checks would prove nothing."""
     totals: Counter[str] = Counter()

@@ -44,7 +44,7 @@ def test_a_killed_node_is_out_within_token_and_300_ms(n: int) -> None:
     assert changes(net, 1)[-1].left == (2,)
 
 
-@pytest.mark.turn(3)
+@pytest.mark.full
 def test_32_nodes_exclude_killed_and_leaving_nodes_as_fast() -> None:
     """With 32 nodes, killed and leaving nodes are excluded just as fast (L2)."""
     net = Net(32, 1, pings=False)

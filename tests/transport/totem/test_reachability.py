@@ -1,7 +1,4 @@
-"""Tests that every reachability graph leads to stable rings in bounded time (L4).
-
-Each commit tests a third of all graphs (tests/share.py).
-"""
+"""Tests that every reachability graph leads to stable rings in bounded time (L4)."""
 
 from __future__ import annotations
 
@@ -10,7 +7,7 @@ import random
 
 import pytest
 
-from tests.share import share
+from tests.harness.tiers import first_are_fast
 from tests.transport.totem.evs import check
 from tests.transport.totem.net import Net
 
@@ -74,20 +71,22 @@ def undirected(n: int) -> list[set[Edge]]:
 
 
 @pytest.mark.parametrize("together_first", [True, False])
-@pytest.mark.parametrize("n", [2, 3])
+@pytest.mark.parametrize("n", first_are_fast(1, [2, 3]))
 def test_every_graph_of_up_to_three_nodes(n: int, together_first: bool) -> None:
     """All directed graphs of up to three nodes lead to the expected rings."""
     arcs = list(itertools.permutations(range(1, n + 1), 2))
-    for mask in share(range(2 ** len(arcs)), 3):
+    for mask in range(2 ** len(arcs)):
         check_rings(n, {arc for i, arc in enumerate(arcs) if mask >> i & 1}, mask, together_first)
 
 
+@pytest.mark.full
 def test_every_symmetric_graph_of_four_nodes() -> None:
     """All symmetric graphs of four nodes lead to the expected rings."""
-    for number, edges in share(list(enumerate(undirected(4))), 3):
+    for number, edges in enumerate(undirected(4)):
         check_rings(4, edges, number, together_first=True)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("n", [4, 5])
 def test_random_asymmetric_graphs(n: int) -> None:
     """In random graphs, one-way arcs do not connect nodes (L4)."""

@@ -212,7 +212,6 @@ def read_terminal(master: int) -> str:
     return said.decode()
 
 
-@pytest.mark.live
 @pytest.mark.parametrize(
     "mine, answers, status, result",
     [
@@ -253,7 +252,6 @@ def test_asks_how_to_resolve_conflict(
     assert len(list(copies.iterdir())) == (status != 0)
 
 
-@pytest.mark.live
 @pytest.mark.parametrize("saved", [False, True])
 def test_terminated_command_keeps_only_modified_text(node: ServedNode, editor: Editor, copies: Path, saved: bool):
     """SIGTERM also stops the editor. Only a modified copy is kept."""

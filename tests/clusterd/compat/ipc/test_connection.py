@@ -22,12 +22,11 @@ from clusterd.compat.listener import handshake
 from clusterd.compat.listener.handshake import NameTaken
 from clusterd.compat.service import Credentials
 from clusterd.control.server.credentials import Peer
-from tests.clusterd.compat.ipc import libqb
 from tests.clusterd.compat.ipc.libqb import LibqbClient
 from tests.clusterd.compat.ipc.served import DISCONNECT, ECHO, EVENTS, FAIL, IGNORE, POSTPONE, Site, site
 from tests.harness.waiting import wait_until_async
 
-pytestmark = pytest.mark.skipif(not libqb.NAME, reason="libqb is not installed")
+pytestmark = [pytest.mark.system, pytest.mark.needs("libqb")]
 
 
 async def in_thread(function: Callable[..., Any], *arguments: Any) -> Any:
@@ -182,6 +181,8 @@ async def test_too_many_programs_are_refused(tmp_path: Path, monkeypatch: pytest
         (await connect(running)).close()
 
 
+@pytest.mark.system
+@pytest.mark.needs("root")
 async def test_one_user_cannot_use_all_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise, Proxmox VE's web server could keep Pacemaker from connecting."""
     monkeypatch.setattr(server, "MAX_OF_USER", 1)

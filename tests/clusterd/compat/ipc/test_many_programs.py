@@ -55,6 +55,7 @@ async def read_error(sock: socket.socket) -> int:
     return -error
 
 
+@pytest.mark.full
 async def test_all_programs_that_connect_at_once_are_served(running: Site, programs: list[socket.socket]) -> None:
     for sock in programs:
         connect(sock, running)

@@ -7,12 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.clusterd.compat.ipc import libqb
 from tests.clusterd.compat.ipc.libqb import LibqbClient
 from tests.clusterd.compat.ipc.served import ECHO, EVENTS, site
 from tests.harness.waiting import wait_until_async
 
-pytestmark = pytest.mark.skipif(not libqb.NAME, reason="libqb is not installed")
+pytestmark = [pytest.mark.system, pytest.mark.needs("libqb")]
 
 
 async def test_requests_are_answered(tmp_path: Path) -> None:

@@ -25,6 +25,8 @@ def test_files_of_a_killed_process_are_removed(place: Path) -> None:
         assert not killed.exists()
 
 
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_directories_of_other_users_are_ignored(place: Path) -> None:
     """Any user can create one that is too deep to be removed, which would prevent the start."""
     foreign = place / "clusterd-corosync-foreign"

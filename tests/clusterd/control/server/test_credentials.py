@@ -257,8 +257,8 @@ def fill(served: ServedNode) -> None:
         served.backend._enter(path, kind, b"data")
 
 
-@pytest.mark.live
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_another_user_can_read_only_status_and_names(serve: Callable[..., ServedNode]):
     """Private entries are hidden in listings."""
     assert as_user(serve(lab=True), NOBODY, []) == {
@@ -278,8 +278,8 @@ def test_another_user_can_read_only_status_and_names(serve: Callable[..., Served
     }
 
 
-@pytest.mark.live
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_a_member_of_the_group_can_write_except_in_priv(serve: Callable[..., ServedNode]):
     """Here, the group is a supplementary group of the user."""
     group = grp.getgrall()[-1].gr_gid
@@ -332,8 +332,8 @@ def test_moving_a_directory_requires_access_to_its_private_content(path: str, to
         assert any(is_private(one) for one in request.touched())
 
 
-@pytest.mark.live
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_the_web_service_can_only_pass_on_requests_of_joining_hosts(serve: Callable[..., ServedNode]):
     """The daemon checks these requests, not the client."""
     answer = as_user(serve(authority=Authority(web=NOBODY)), NOBODY, [])

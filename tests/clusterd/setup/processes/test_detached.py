@@ -22,7 +22,8 @@ def test_an_ended_process_does_not_run(tmp_path: Path) -> None:
     process.wait()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can end processes of other users")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_a_forged_run_file_cannot_make_root_end_a_process(tmp_path: Path) -> None:
     """A run file that the daemon's user has replaced cannot make root end another user's process."""
     place = NodePaths(tmp_path / "corosync.conf", tmp_path, str(tmp_path / "clusterd.sock"))

@@ -54,7 +54,8 @@ def test_installed_files_refer_to_the_final_paths(target: InstallTarget):
     assert 'ExecStart="/usr/lib/clusterd/bin/clusterd" ' in unit
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root removes an installation")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_uninstall_removes_only_what_install_created(target: InstallTarget):
     """After installing twice, uninstalling once removes everything except other programs' files."""
     foreign = Path(target.staging, "usr/bin/other")

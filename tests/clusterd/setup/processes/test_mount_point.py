@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,7 +19,8 @@ def directory(tmp_path: Path) -> Iterator[Path]:
     mount_point.release(place)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root may make a directory immutable")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_a_write_before_the_mount_is_refused(directory: Path) -> None:
     """Even root cannot create a file that would stay on the local disk and prevent the mount."""
     mount_point.protect(directory)
@@ -32,7 +32,8 @@ def test_a_write_before_the_mount_is_refused(directory: Path) -> None:
     assert mount_point.has_own_files(directory)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root may make a directory immutable")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_files_in_the_way_can_be_moved(directory: Path) -> None:
     """`create`, `add`, `start` and `doctor` ask the user to move such files elsewhere."""
     directory.mkdir()

@@ -51,7 +51,8 @@ def ended(process: subprocess.Popen[bytes]) -> bool:
     return becomes_true(lambda: process.poll() is not None, 5)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can run processes of other users")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_root_stops_only_processes_of_the_daemons_user(tmp_path: Path):
     """The process that listens is stopped if it belongs to the daemon's user. Otherwise, an error names it. A link to
     another program's socket is not followed."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from dataclasses import replace
 from pathlib import Path
 
@@ -115,7 +114,8 @@ def test_only_one_process_holds_the_lock(tmp_path: Path):
     second.unlock()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change the owner of files")
+@pytest.mark.system
+@pytest.mark.needs("root")
 def test_a_link_does_not_change_the_owner_of_its_target(tmp_path: Path):
     """If the daemon's user replaces the lock file with a link to a file owned by root, that file keeps its owner."""
     place = replace(node(tmp_path, False), uid=12345, gid=12345)

@@ -27,6 +27,7 @@ GENERATED = settings(
 )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("http", ANSWERED)
 def test_generated_requests(admin: Program, http: str):
     """Valid requests can be refused for reasons that a schema cannot express, such as a missing directory."""

@@ -1,0 +1,137 @@
+# The areas of `make test-full`. Every test is in exactly one (tests/test_tiers.py checks that).
+#
+# NAME.tests    the paths for pytest
+# NAME.then     further commands
+# NAME.code     the product's paths whose changes make .ci/run choose the area; changes of its tests do too
+# NAME.minutes  its duration on two cores, rounded up
+# NAME.online   set if it downloads packages, and therefore cannot run in a network of its own
+
+AREAS := project transport quorum store daemon simulator mutants node joining arbiter mount guests web network \
+	install compat importing torture fuzz stories device bench pacemaker compiled packages vm
+
+project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
+project.then = for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
+project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml
+project.minutes := 2
+
+transport.tests := tests/transport
+transport.code := transport
+transport.minutes := 2
+
+quorum.tests := $(wildcard tests/quorum/test_*.py) tests/quorum/io
+quorum.code := quorum
+quorum.minutes := 1
+
+store.tests := tests/cfs tests/live/store
+store.code := cfs clusterd/setup/backup
+store.minutes := 4
+
+daemon.tests := tests/clusterd
+daemon.code := clusterd
+daemon.minutes := 3
+
+simulator.tests := tests/sim
+simulator.then = $(PY) -m tests.sim.sweep --known --first $(SEED)000 --count 200 --nice 0 --file "$$(mktemp)"
+simulator.code := transport quorum cfs clusterd/node clusterd/reconfig
+simulator.minutes := 8
+
+stories.then = $(PY) -m tests.sim.stories.play --exhaustive --seed $(SEED)
+stories.code := transport quorum cfs clusterd/node clusterd/reconfig tests/sim/stories
+stories.minutes := 15
+
+mutants.tests := tests/mutants
+mutants.then = $(PY) -m tests.mutants --known
+mutants.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/mount
+mutants.minutes := 3
+
+fuzz.tests := tests/fuzz
+fuzz.then = $(PY) -m tests.fuzz --minutes 2
+fuzz.code := transport quorum cfs clusterd/config clusterd/control clusterd/compat clusterd/state clusterd/mount/fuse
+fuzz.minutes := 3
+
+node.tests := tests/live/node
+node.code := clusterd/daemon clusterd/node clusterd/reconfig clusterd/handlers clusterd/control clusterd/cli clusterd/lab
+node.minutes := 6
+
+network.tests := tests/live/network
+network.code := transport/io transport/link transport/probe clusterd/netcheck clusterd/firewall clusterd/host
+network.minutes := 3
+
+joining.tests := tests/live/joining
+joining.code := clusterd/setup clusterd/admission clusterd/pvecm clusterd/cli/cluster
+joining.minutes := 20
+
+device.tests := tests/quorum/device
+device.code := quorum/device
+device.minutes := 20
+
+arbiter.tests := tests/live/arbiter
+arbiter.code := quorum/device clusterd/qnetd
+arbiter.minutes := 30
+
+mount.tests := tests/mounted tests/live/mount
+mount.code := clusterd/mount cfs/tree
+mount.minutes := 5
+
+guests.tests := tests/guests
+guests.code := guests
+guests.minutes := 5
+
+web.tests := tests/live/web
+web.code := clusterd/web clusterd/terminal clusterd/cli/web
+web.minutes := 4
+
+install.tests := tests/live/install
+install.code := systemd requirements clusterd/setup/processes clusterd/state cfs/io
+install.minutes := 5
+
+compat.tests := tests/live/compat
+compat.code := clusterd/compat
+compat.minutes := 5
+
+importing.tests := tests/live/importing
+importing.code := clusterd/setup/migration
+importing.minutes := 20
+
+pacemaker.tests := tests/live/pacemaker
+pacemaker.code := clusterd/compat
+pacemaker.minutes := 15
+
+torture.tests := tests/torture
+torture.code := transport quorum cfs clusterd/daemon
+torture.minutes := 2
+
+bench.tests := bench/tests
+bench.code := bench
+bench.minutes := 2
+
+compiled.tests := tests/native tests/live/packages/test_compiled.py
+compiled.code := native setup.py
+compiled.minutes := 6
+
+packages.tests := tests/live/packages/test_debian_package.py
+packages.code := native/debian native/deb.sh requirements systemd
+packages.minutes := 15
+packages.online := yes
+
+vm.then = place=$$(mktemp -d) && $(PY) -m tests.vm $$place/storage && $(PY) -m tests.vm.guests $$place/guests && rm -r $$place
+vm.code := tests/vm
+vm.minutes := 30
+vm.online := yes
+
+.PHONY: areas $(addprefix area-,$(AREAS))
+
+# Prints a line for each area: its name, its minutes, and the paths of its code and tests.
+areas:
+	@$(foreach name,$(AREAS),printf '%-10s %3s  %s\n' $(name) $($(name).minutes) '$(strip $($(name).code) $($(name).tests))';)
+
+# Root runs an area in namespaces of its own, and may skip nothing. Other users skip the tests that need root.
+IS_ROOT := $(filter 0,$(shell id -u))
+area_pytest = $(if $(IS_ROOT),$(if $($*.online),,$(ISOLATED))) $(PYTEST) $(if $(IS_ROOT),--no-skips) --seed $(SEED) $($*.tests)
+
+area-fuzz: venv-fuzz
+$(addprefix area-,$(AREAS)): area-%: build/wheels/stamp
+	@echo "== $*: about $($*.minutes) minutes"
+	@$(if $($*.tests),$(area_pytest) $(BY_FILE) -m "not alone")
+	@$(if $($*.tests),$(if $(shell grep -rl --include='test_*.py' 'mark\.alone' $($*.tests)),$(area_pytest) -m alone))
+	@$($*.then)
