@@ -1,0 +1,142 @@
+"""Tests what the guard does with the protected guests of its node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from clusterd.client import NoDaemon
+from guests.fencing import guard
+from guests.service import power
+from tests.guests.service.rack import Rack, raising
+
+
+def lower_quorum(rack: Rack) -> None:
+    rack.cut(rack.n1)
+    rack.n1.daemon.expected = 1
+
+
+def add_votes(rack: Rack, votes: int) -> None:
+    """Configure an arbiter that does not vote."""
+    read_status = rack.n1.daemon.read_status
+    rack.n1.daemon.read_status = lambda: read_status() | {"qdevice": {"votes": votes}}
+
+
+@pytest.mark.parametrize(
+    "lose_majority",
+    [
+        pytest.param(lambda rack: rack.cut(rack.n1), id="cut off"),
+        pytest.param(lower_quorum, id="quorate with one of three votes"),
+        pytest.param(lambda rack: rack.n1.daemon.flags.append("Forced"), id="local mode"),
+        pytest.param(lambda rack: setattr(rack.n1.daemon, "expected", 6), id="all votes but no quorum"),
+        pytest.param(lambda rack: setattr(rack.n1.daemon, "read_quorum", raising(NoDaemon(""))), id="no daemon"),
+    ],
+)
+def test_a_guest_is_paused_without_a_majority_and_killed_after_its_patience(
+    rack: Rack, lose_majority: Callable[[Rack], None]
+) -> None:
+    rack.start_protected(patience=3)
+    rack.wait(5)
+    lose_majority(rack)
+    seen = [rack.n1.condition()]
+    for seconds in (0.5, 2, 1):
+        rack.wait(seconds)
+        seen.append(rack.n1.condition())
+    assert seen == ["running", "frozen", "frozen", "killed"]
+
+
+def test_a_guest_continues_if_the_majority_returns_in_time(rack: Rack) -> None:
+    rack.start_protected(patience=3)
+    rack.cut(rack.n1)
+    rack.wait(2)
+    rack.cut(rack.n3)
+    rack.wait(5)
+    assert rack.n1.condition() == "running"
+
+
+def test_each_signal_is_sent_and_logged_once(rack: Rack) -> None:
+    rack.start_protected(patience=2)
+    rack.n1.qemus["100"].hangs = True
+    rack.logged.clear()
+    for change, seconds in ((lambda: rack.cut(rack.n1), 1), (rack.heal, 1), (lambda: rack.cut(rack.n1), 3)):
+        change()
+        rack.wait(seconds)
+    assert [line.split(": ")[1] for line in rack.logged] == ["paused", "continues", "paused", "killed"]
+
+
+def test_each_guest_has_its_own_patience_and_others_are_left_alone(rack: Rack) -> None:
+    rack.start_protected(patience=1)
+    rack.set_mark(10, node=0, vmid=101)
+    for vmid in (101, 102):
+        rack.add_guest(vmid=vmid)
+        rack.n1.call(power.start, vmid=vmid)
+    rack.cut(rack.n1)
+    rack.wait(2)
+    assert [rack.n1.condition(vmid) for vmid in (100, 101, 102)] == ["killed", "frozen", "running"]
+
+
+def test_the_time_for_which_an_answer_is_delayed_counts_as_silence(rack: Rack) -> None:
+    """The majority that it reports may be as old as the question."""
+    rack.start_protected(patience=3)
+
+    def delay() -> None:
+        rack.clock.now += 2
+
+    rack.n1.daemon.hooks["quorum"] = delay
+    rack.wait(0.5)
+    rack.cut(rack.n1)
+    rack.wait(1.5)
+    assert rack.n1.condition() == "killed"
+
+
+@pytest.mark.parametrize(("new_ring", "seconds"), [(True, 0.5), (False, 6)])
+def test_the_guard_notices_that_more_votes_are_configured(rack: Rack, new_ring: bool, seconds: float) -> None:
+    rack.start_protected()
+    add_votes(rack, 3)
+    if new_ring:
+        rack.heal()
+    rack.wait(seconds)
+    assert rack.n1.condition() == "frozen"
+
+
+def test_the_guard_does_not_ask_for_the_whole_status_each_time(rack: Rack) -> None:
+    """A busy daemon might not answer in time, which would pause the guests."""
+    rack.start_protected()
+    rack.n1.daemon.hooks["status"] = lambda: None
+    rack.wait(1)
+    assert "status" in rack.n1.daemon.hooks
+
+
+def test_systemd_gets_no_sign_of_life_while_a_killed_guest_has_not_ended(
+    rack: Rack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It then starts the fence unit, which reboots the host if necessary."""
+    rack.start_protected(patience=1)
+    qemu, calls, rounds = rack.n1.qemus["100"], [], []
+    qemu.hangs = True
+    rack.cut(rack.n1)
+
+    def sleep(_: float) -> None:
+        rounds.append(" ".join(calls))
+        calls.clear()
+        rack.clock.now += 1
+        if len(rounds) == 3:
+            qemu.state = ""
+        elif len(rounds) == 4:
+            raise SystemExit
+
+    def note(name: str) -> Any:
+        return lambda *_: calls.append(name)
+
+    monkeypatch.setattr(guard, "Client", lambda *_, **__: rack.n1.blocking_client())
+    monkeypatch.setattr(guard, "Notifier", lambda: SimpleNamespace(ready=note("ready"), alive=note("alive")))
+    monkeypatch.setattr(
+        guard, "realtime", SimpleNamespace(schedule_realtime=note("realtime"), lock_memory=note("lock"))
+    )
+    monkeypatch.setattr("time.sleep", sleep)
+    with pytest.raises(SystemExit):
+        guard.run_guard("socket", rack.n1.places, rack.log)
+    assert rounds == ["realtime lock ready alive", "", "", "alive"]
