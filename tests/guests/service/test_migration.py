@@ -1,0 +1,187 @@
+"""Tests that exactly one side of a migration keeps the guest and its disks. The rack fails a test if both run it."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from typing import Any
+
+import pytest
+
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuorum, OutcomeUnknown, UsageError
+from guests.config.protection import Protection
+from guests.service import power
+from guests.service.departure import Wishes, migrate
+from tests.guests.service.rack import LOCAL, UUID, Rack, raising
+
+ONLINE = Wishes(online=True, max_pause=1.0, dry_run=False)
+DISK = {"0.raw": "original"}
+
+
+def start_guest(rack: Rack, *lines: str) -> None:
+    rack.add_guest(*lines, storage="local")
+    rack.n1.call(power.start)
+
+
+def begin(rack: Rack) -> asyncio.Task[Any]:
+    return rack.n1.spawn(migrate(rack.n1.host, rack.n1.user, 100, "n2", ONLINE))
+
+
+def move(rack: Rack, wishes: Wishes = ONLINE) -> None:
+    try:
+        rack.n1.call(migrate, "n2", wishes)
+    finally:
+        rack.wait(1)  # the target cleans up
+
+
+def outcome(rack: Rack) -> tuple[str, str, str]:
+    return rack.owner(), rack.n1.condition(), rack.n2.condition()
+
+
+def test_a_running_guest_moves_with_its_disk(rack: Rack) -> None:
+    start_guest(rack)
+    move(rack)
+    assert (outcome(rack), rack.n1.disks(), rack.n2.disks()) == (("n2", "killed", "running"), {}, DISK)
+
+
+def test_a_stopped_guest_moves_with_its_disk(rack: Rack) -> None:
+    rack.add_guest(storage="local")
+    move(rack)
+    assert (outcome(rack), rack.n1.disks(), rack.n2.disks()) == (("n2", "", ""), {}, DISK)
+
+
+def test_the_old_disk_of_a_replicated_guest_becomes_its_copy(rack: Rack) -> None:
+    rack.add_job("n2")
+    rack.n2.keep_copy()
+    start_guest(rack)
+    move(rack)
+    assert (rack.n1.disks(), rack.n1.host.copies.get(100).identity) == ({"0.raw.copy": "original"}, UUID)
+    assert (rack.n2.disks(), rack.n2.host.copies.get(100)) == (DISK, None)
+
+
+def test_the_target_guards_a_protected_guest_before_the_mark_names_it(rack: Rack) -> None:
+    rack.start_protected()
+    seen = []
+    rack.n2.hooks["launch"] = rack.n2.end_guard
+    rack.n2.daemon.hooks["commit"] = lambda: seen.append((rack.n2.patience(), bool(rack.n2.guard)))
+    move(rack)
+    assert (seen, rack.mark()) == ([(10, True)], Protection(10, 2))
+
+
+def test_a_protected_guest_does_not_move_to_a_node_without_a_watchdog(rack: Rack) -> None:
+    rack.add_guest()
+    rack.set_mark(10, node=0)
+    rack.n2.watchdog = "it has none"
+    with pytest.raises(Failed, match="cannot run protected"):
+        move(rack)
+
+
+def test_the_source_keeps_a_guest_whose_file_changes_before_the_commit(rack: Rack) -> None:
+    start_guest(rack)
+    rack.n2.daemon.hooks["commit"] = lambda: rack.move_file("n1")
+    with pytest.raises(Failed, match="continues to run"):
+        move(rack)
+    assert (outcome(rack), rack.n1.disks(), rack.n2.disks()) == (("n1", "running", "killed"), DISK, {})
+
+
+@pytest.mark.parametrize("step", ["commit", "committed"])
+def test_a_target_that_gets_no_answer_finds_out_that_it_owns_the_guest(rack: Rack, step: str) -> None:
+    start_guest(rack)
+    rack.n2.daemon.hooks[step] = raising(OutcomeUnknown("no answer"))
+    move(rack)
+    assert (outcome(rack), rack.n2.disks()) == (("n2", "killed", "running"), DISK)
+
+
+def test_a_target_whose_qemu_has_died_gives_the_guest_back(rack: Rack) -> None:
+    start_guest(rack)
+
+    def die_without_answer() -> None:
+        rack.n2.qemus["100"].send(signal.SIGKILL)
+        raise OutcomeUnknown("no answer")
+
+    rack.n2.daemon.hooks["commit"] = die_without_answer
+    with pytest.raises(Failed, match="continues to run"):
+        move(rack)
+    assert (outcome(rack), rack.n2.disks()) == (("n1", "running", "killed"), {})
+
+
+@pytest.mark.parametrize("expected", [3, 1], ids=["without quorum", "with a lowered quorum"])
+def test_a_source_that_is_cut_off_at_the_commit_stays_paused_and_keeps_its_disk(rack: Rack, expected: int) -> None:
+    start_guest(rack)
+    rack.n1.daemon.expected = expected
+    rack.n2.daemon.hooks["commit"] = lambda: rack.cut(rack.n1)
+    migration = begin(rack)
+    rack.wait(10)
+    assert outcome(rack) == ("n2", "postmigrate", "running")
+    rack.heal()
+    rack.wait(1)
+    assert (migration.result()["node"], rack.n1.condition(), rack.n1.disks()) == ("n2", "killed", DISK)
+
+
+@pytest.mark.parametrize("expected", [3, 1], ids=["without quorum", "with a lowered quorum"])
+def test_a_target_that_is_cut_off_at_the_commit_never_runs_the_guest(rack: Rack, expected: int) -> None:
+    start_guest(rack)
+    rack.n2.daemon.expected = expected
+    rack.n2.daemon.hooks["commit"] = lambda: rack.cut(rack.n2)
+    migration = begin(rack)
+    rack.wait(10)
+    assert outcome(rack) == ("n1", "running", "paused")
+    rack.heal()
+    rack.wait(1)
+    assert (type(migration.exception()), rack.n2.condition(), rack.n2.disks()) == (Failed, "killed", {})
+
+
+def test_a_transfer_that_fails_early_leaves_nothing_on_the_target(rack: Rack) -> None:
+    start_guest(rack)
+    rack.n1.hooks["blockdev-mirror"] = raising(Failed("no space"))
+    with pytest.raises(Failed, match="no space"):
+        move(rack)
+    assert (outcome(rack), rack.n2.disks()) == (("n1", "running", "killed"), {})
+
+
+def test_a_disk_from_an_earlier_stay_on_the_target_is_not_overwritten(rack: Rack) -> None:
+    start_guest(rack)
+    rack.n2.write(LOCAL, "left behind")
+    move(rack)
+    assert sorted(rack.n2.disks().values()) == ["left behind", "original"]
+
+
+def test_a_shared_storage_that_is_declared_local_is_detected(rack: Rack) -> None:
+    """Otherwise, the source would remove the only disk after the move."""
+    start_guest(rack)
+    rack.n2.path(LOCAL).parent.mkdir(parents=True)
+    rack.n2.path(LOCAL).hardlink_to(rack.n1.path(LOCAL))
+    with pytest.raises(ConfigRefused, match="very same"):
+        move(rack)
+
+
+@pytest.mark.parametrize(
+    ("line", "obstacle"),
+    [
+        ("unused0: local:100/vm-100-disk-1.raw", "would stay behind"),
+        ("[before-update]", "snapshots"),
+        ("scsi1: local:101/vm-101-disk-0.raw", "belongs to another guest"),
+        (f"scsi0: {LOCAL},ro=1", "read-only"),
+    ],
+)
+def test_a_migration_that_would_lose_or_take_other_data_is_refused(rack: Rack, line: str, obstacle: str) -> None:
+    rack.add_guest(line, storage="local")
+    with pytest.raises(ConfigRefused, match=obstacle):
+        move(rack)
+
+
+@pytest.mark.parametrize(
+    ("spoil", "wishes", "error"),
+    [
+        (lambda rack: None, Wishes(online=False, max_pause=1.0, dry_run=False), UsageError),
+        (lambda rack: rack.add_guest(), ONLINE, Conflict),
+        (lambda rack: rack.n1.daemon.flags.append("Forced"), ONLINE, NoQuorum),
+    ],
+    ids=["not online", "other disks than in its file", "no majority"],
+)
+def test_a_running_guest_is_left_alone(rack: Rack, spoil: Any, wishes: Wishes, error: type[ClientError]) -> None:
+    start_guest(rack)
+    spoil(rack)
+    with pytest.raises(error):
+        move(rack, wishes)
+    assert outcome(rack) == ("n1", "running", "")
