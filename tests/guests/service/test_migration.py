@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuorum, OutcomeUnknown, UsageError
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, OutcomeUnknown
 from guests.config.protection import Protection
 from guests.service import power
 from guests.service.departure import Wishes, migrate
@@ -139,6 +139,26 @@ def test_a_transfer_that_fails_early_leaves_nothing_on_the_target(rack: Rack) ->
     assert (outcome(rack), rack.n2.disks()) == (("n1", "running", "killed"), {})
 
 
+@pytest.mark.parametrize("failure", ["copying fails", "its file changes"])
+def test_a_stopped_guest_stays_with_its_disk_if_the_move_fails(rack: Rack, failure: str) -> None:
+    rack.add_guest(storage="local")
+    if failure == "copying fails":
+        rack.n2.hooks["nbd-server-start"] = raising(Failed("no port"))
+    else:
+        rack.n2.daemon.hooks["commit"] = lambda: rack.move_file("n1")
+    with pytest.raises(Failed, match="stays on n1"):
+        move(rack)
+    assert (rack.owner(), rack.n1.disks(), rack.n2.disks()) == ("n1", DISK, {})
+
+
+def test_a_target_whose_qemu_has_not_received_the_memory_does_not_commit(rack: Rack) -> None:
+    start_guest(rack)
+    rack.n2.hooks["migrate-incoming"] = lambda: setattr(rack.n2.qemus["100"], "status", "internal-error")
+    with pytest.raises(Failed, match="continues to run"):
+        move(rack)
+    assert outcome(rack) == ("n1", "running", "killed")
+
+
 def test_a_disk_from_an_earlier_stay_on_the_target_is_not_overwritten(rack: Rack) -> None:
     start_guest(rack)
     rack.n2.write(LOCAL, "left behind")
@@ -171,17 +191,26 @@ def test_a_migration_that_would_lose_or_take_other_data_is_refused(rack: Rack, l
 
 
 @pytest.mark.parametrize(
-    ("spoil", "wishes", "error"),
+    ("spoil", "online", "obstacle"),
     [
-        (lambda rack: None, Wishes(online=False, max_pause=1.0, dry_run=False), UsageError),
-        (lambda rack: rack.add_guest(), ONLINE, Conflict),
-        (lambda rack: rack.n1.daemon.flags.append("Forced"), ONLINE, NoQuorum),
+        (lambda rack: None, False, "is running"),
+        (lambda rack: setattr(rack.n1.qemus["100"], "status", "postmigrate"), True, "is paused"),
+        (lambda rack: rack.add_guest(), True, "changed since its start"),
+        (lambda rack: rack.n1.daemon.flags.append("Forced"), True, "more than half"),
     ],
-    ids=["not online", "other disks than in its file", "no majority"],
 )
-def test_a_running_guest_is_left_alone(rack: Rack, spoil: Any, wishes: Wishes, error: type[ClientError]) -> None:
+def test_a_guest_with_a_qemu_is_refused_before_the_target_starts_one(
+    rack: Rack, spoil: Any, online: bool, obstacle: str
+) -> None:
     start_guest(rack)
     spoil(rack)
-    with pytest.raises(error):
-        move(rack, wishes)
-    assert outcome(rack) == ("n1", "running", "")
+    with pytest.raises(ClientError, match=obstacle):
+        move(rack, Wishes(online, max_pause=1.0, dry_run=False))
+    assert (rack.owner(), rack.launches) == ("n1", [100])
+
+
+def test_both_sides_must_agree_on_which_disks_are_local(rack: Rack) -> None:
+    rack.add_guest()
+    rack.n2.daemon.hooks["catch up"] = lambda: rack.put("storage.cfg", f"dir: shared\n\tpath {rack.shared}\n")
+    with pytest.raises(Conflict, match="has changed meanwhile"):
+        move(rack)

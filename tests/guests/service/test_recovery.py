@@ -7,10 +7,11 @@ import signal
 import pytest
 
 from clusterd.client import Conflict
+from guests.qemu.monitor import QemuGone
 from guests.service import power, recovery
 from guests.service.arrival import Arrival
 from tests.guests.service.fake_qemu import FakeQemu
-from tests.guests.service.rack import LOCAL, Rack
+from tests.guests.service.rack import LOCAL, Rack, raising
 
 
 def leave_qemu(rack: Rack, status: str = "running", migration: str = "none") -> FakeQemu:
@@ -149,6 +150,16 @@ def test_an_interrupted_arrival_succeeds_only_if_it_is_complete_and_first(
     adopt(rack)
     assert (rack.owner(), qemu.condition, rack.n1.places.recorded("arrival")) == (owner, afterwards, [])
     assert rack.n1.disks() == ({"0.raw": "received"} if owner == "n1" else {})
+
+
+def test_an_interrupted_arrival_remains_undecided_while_its_qemu_does_not_answer(rack: Rack) -> None:
+    """That QEMU may hold the only copy of the guest's memory."""
+    qemu = leave_qemu(rack, "paused")
+    rack.move_file("n2")
+    Arrival("n2", rack.file().revision, []).save(rack.n1.host, 100)
+    rack.n1.hooks["query-status"] = raising(QemuGone("no answer"))
+    adopt(rack)
+    assert (qemu.condition, rack.n1.places.recorded("arrival")) == ("paused", [100])
 
 
 @pytest.mark.parametrize(
