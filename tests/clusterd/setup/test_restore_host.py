@@ -1,0 +1,208 @@
+"""Tests the restore of a backup on a host without a cluster. The files are real; the daemon is not."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cfs.io.opening import open_store
+from cfs.log.disk_requests import StoreImage
+from clusterd.client import Conflict, Failed
+from clusterd.config import authkey
+from clusterd.host import interfaces, resolver
+from clusterd.setup import addresses, create
+from clusterd.setup.backup import new_host
+from clusterd.setup.backup.archive import Backup
+from clusterd.setup.names import LinkAddress
+from clusterd.setup.processes import service
+from clusterd.setup.undo import guard
+from clusterd.setup.undo.file_swap import FileSwap
+from clusterd.state.node_paths import NodePaths
+from tests.clusterd.setup.test_backup import CONFIG, LIMITS, file
+
+BACKUP = Backup("prod", "one", 1234.5, 9, LIMITS, CONFIG, {"a": file("a", 9, b"1")})
+
+
+class Host:
+    """A host with a configuration and keys of its own.
+
+    daemon:   the configuration with which the daemon runs, or None.
+    clean_up: the function that would run if the command were killed now, or None.
+    on_start: runs when the restored cluster has started.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.place = NodePaths(folder / "etc" / "corosync.conf", folder / "state", str(folder / "socket"))
+        self.place.make_directories()
+        for path in (self.place.config, self.place.authkey, self.place.identity):
+            path.write_bytes(b"old")
+        self.daemon: bytes | None = b"old"
+        self.clean_up: Callable[[], object] | None = None
+        self.on_start: Callable[[], object] = lambda: None
+
+    def restore(self, backup: Backup = BACKUP) -> None:
+        planned = new_host.plan_host(backup, "two", {})
+        new_host.restore_host(self.place, FileSwap(self.place), backup, planned, lambda _step: None)
+
+    def state(self) -> tuple[bytes | None, dict[Path, bytes]]:
+        """Return the daemon's configuration and the content of all files."""
+        paths = self.place.state.parent.rglob("*")
+        return self.daemon, {path: path.read_bytes() for path in paths if path.is_file()}
+
+    def store(self) -> StoreImage:
+        generation, _, image = open_store(self.place.state / "store")
+        assert generation is not None
+        generation.close()
+        return image
+
+    def start(self, *_arguments: object) -> None:
+        self.daemon = self.daemon or self.place.config.read_bytes()
+
+    def stop(self, _place: NodePaths) -> None:
+        self.daemon = None
+
+    def guard(self, clean_up: Callable[[], object]) -> Callable[[], None]:
+        self.clean_up = clean_up
+        return lambda: setattr(self, "clean_up", None)
+
+
+def raising(error: BaseException) -> Callable[..., None]:
+    def fail(*_arguments: object) -> None:
+        raise error
+
+    return fail
+
+
+def set_addresses(monkeypatch: pytest.MonkeyPatch, *own: str) -> None:
+    """Give this host these addresses, each in a /24 network. Its name resolves to 203.0.113.9."""
+    monkeypatch.setattr(resolver, "is_local", lambda ip: ip in own)
+    monkeypatch.setattr(interfaces, "list_addresses", lambda: [interfaces.InterfaceAddress("e", ip, 24) for ip in own])
+    monkeypatch.setattr(addresses, "default_address", lambda *_: "203.0.113.9")
+
+
+@pytest.fixture
+def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
+    host = Host(tmp_path)
+    set_addresses(monkeypatch)
+    monkeypatch.setattr(os, "fsync", lambda _descriptor: None)
+    monkeypatch.setattr(service, "start", host.start)
+    monkeypatch.setattr(service, "stop", host.stop)
+    monkeypatch.setattr(service, "running_pid", lambda _place: 7 if host.daemon else None)
+    monkeypatch.setattr(guard, "clean_up_if_killed", host.guard)
+    monkeypatch.setattr(create, "create_cluster", lambda *_: (host.start(), host.on_start()))
+    return host
+
+
+def test_the_restored_node_runs_with_new_private_keys(host: Host) -> None:
+    """Nodes of the lost cluster cannot interfere. Nothing is left that would roll the restore back later."""
+    host.restore()
+    place, config = host.place, host.place.config.read_bytes()
+    assert host.daemon == config
+    assert authkey.public_half(authkey.read_identity(place.identity)).hex().encode() in config
+    assert len(place.authkey.read_bytes()) == authkey.NEW_KEY
+    modes = [path.stat().st_mode & 0o077 for path in (place.authkey, place.identity, place.state / "store")]
+    assert modes == [0, 0, 0] and not place.config.stat().st_mode & 0o027
+    assert host.clean_up is None and not FileSwap(place).pending
+
+
+def test_each_restore_starts_another_history_and_keeps_the_previous_store(host: Host) -> None:
+    """Otherwise, two clusters from one backup would take each other's writes for their own."""
+    host.restore()
+    first = host.store()
+    host.restore()
+    assert host.store().lineage.epochs[0].ring_id != first.lineage.epochs[0].ring_id
+    assert len([*host.place.state.rglob("tree.db")]) == 2
+
+
+def test_the_restored_store_needs_no_other_node(host: Host) -> None:
+    host.restore()
+    store = host.store()
+    (epoch,) = store.lineage.epochs
+    assert (epoch.holders, store.lineage.data_set.votes) == ((2,), {2: 1})
+    assert epoch.data_set == store.lineage.data_set.version
+    assert bytes(store.state.entries["a"].data) == b"1"
+
+
+def test_old_tokens_and_locks_are_not_restored(host: Host) -> None:
+    """A token may have been used since the backup. Files with similar names are restored."""
+    folders = ["priv/join-token", "priv/joining", "priv/leaving", "priv/lease", "priv/lock"]
+    files = [*(file(path, 1) for path in ("priv", *folders)), file("priv/locksmith", 2, b"")]
+    files += [file(f"{folder}/x", 2, b"") for folder in folders]
+    host.restore(replace(BACKUP, files={one.path: one for one in files}))
+    assert host.store().state.entries.keys() == {"priv", "priv/locksmith"}
+
+
+@pytest.mark.parametrize(
+    "backup",
+    [
+        replace(BACKUP, config=CONFIG.replace(b"version: 2", b"version: 9")),
+        replace(BACKUP, files={"no/parent": file("no/parent", 1, b"")}),
+        replace(BACKUP, limits={**LIMITS, "unknown": 1}),
+    ],
+    ids=["setting", "tree", "unknown limit"],
+)
+def test_an_unusable_backup_is_refused_before_the_daemon_stops(
+    host: Host, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "stop", raising(AssertionError("the daemon was stopped")))
+    before = host.state()
+    with pytest.raises(Failed):
+        host.restore(backup)
+    assert host.state() == before
+
+
+def test_a_configuration_that_cannot_be_parsed_is_refused() -> None:
+    with pytest.raises(Failed):
+        new_host.old_nodes(replace(BACKUP, config=b"totem {"))
+
+
+def test_a_host_in_a_cluster_of_corosync_is_not_changed(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(create, "check_no_corosync_cluster", raising(Conflict("corosync is running")))
+    before = host.state()
+    with pytest.raises(Conflict):
+        host.restore()
+    assert host.state() == before
+
+
+@pytest.mark.parametrize("daemon", [b"old", None], ids=["running", "stopped"])
+@pytest.mark.parametrize("error", [Failed("not writable"), KeyboardInterrupt()], ids=["failed", "interrupted"])
+def test_a_failed_restore_is_rolled_back(host: Host, daemon: bytes | None, error: BaseException) -> None:
+    """The old files return, and the daemon runs only if it ran before."""
+    host.daemon, host.on_start = daemon, raising(error)
+    before = host.state()
+    with pytest.raises(type(error)):
+        host.restore()
+    assert host.state() == before and host.clean_up is None
+
+
+def test_the_daemon_returns_if_the_old_files_cannot_be_moved(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(FileSwap, "move_old_files", raising(OSError("read-only file system")))
+    before = host.state()
+    with pytest.raises(OSError, match="read-only"):
+        host.restore()
+    assert host.state() == before
+
+
+@pytest.mark.parametrize(
+    ("own", "given", "links"),
+    [
+        (["192.0.2.1", "198.51.100.1"], {}, {0: "192.0.2.1", 1: "198.51.100.1"}),  # the old addresses
+        (["192.0.2.7", "198.51.100.7"], {}, {0: "192.0.2.7", 1: "198.51.100.7"}),  # others in the old networks
+        (["198.51.100.7"], {}, {1: "198.51.100.7"}),
+        (["192.0.2.1", "192.0.2.7", "10.0.0.7"], {0: "10.0.0.7"}, {0: "10.0.0.7"}),  # the given address counts
+        (["198.51.100.7"], {0: "198.51.100.7"}, {0: "198.51.100.7"}),  # no address serves two links
+        (["10.0.0.7"], {}, {0: "203.0.113.9"}),
+    ],
+)
+def test_each_link_gets_an_address_of_this_host_or_is_removed(
+    monkeypatch: pytest.MonkeyPatch, own: list[str], given: dict[int, str], links: dict[int, str]
+) -> None:
+    set_addresses(monkeypatch, *own)
+    planned = new_host.plan_host(BACKUP, "one", {link: LinkAddress(ip) for link, ip in given.items()})
+    assert planned.links == links
+    lines = {line.strip() for line in planned.config.decode().splitlines() if "_addr" in line}
+    assert lines == {f"ring{link}_addr: {ip}" for link, ip in links.items()}
