@@ -39,6 +39,7 @@ from clusterd.setup.processes.service import ReportStep, Started
 from clusterd.setup.undo import guard
 from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
+from transport.errors import BadArgument
 from transport.ids import NO_RING, NodeId, RingId
 
 _OUTDATED = ("priv/lock", "priv/lease", tokens.FOLDER, rate_limit.OLD_FAILURES_PATH, JOINING_FOLDER, LEAVING_FOLDER)
@@ -169,7 +170,7 @@ def _tree(backup: Backup) -> StateImage:
         Tree(backup.revision, entries.values())
         limits = Limits(**backup.limits)
         limits.check()
-    except (ValueError, TypeError) as error:
+    except (BadArgument, ValueError, TypeError) as error:
         raise Failed(f"the backup is damaged: {error}", "nothing was changed; use another backup") from None
     return StateImage(1, backup.revision, limits, entries)
 

@@ -141,9 +141,10 @@ def test_old_tokens_and_locks_are_not_restored(host: Host) -> None:
     [
         replace(BACKUP, config=CONFIG.replace(b"version: 2", b"version: 9")),
         replace(BACKUP, files={"no/parent": file("no/parent", 1, b"")}),
+        replace(BACKUP, limits={**LIMITS, "depth": 0}),
         replace(BACKUP, limits={**LIMITS, "unknown": 1}),
     ],
-    ids=["setting", "tree", "unknown limit"],
+    ids=["setting", "tree", "limit", "unknown limit"],
 )
 def test_an_unusable_backup_is_refused_before_the_daemon_stops(
     host: Host, backup: Backup, monkeypatch: pytest.MonkeyPatch
