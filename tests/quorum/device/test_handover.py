@@ -1,0 +1,201 @@
+"""Tests that a witness gives its vote to other nodes only when nobody can count the previous one (rule W6)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from quorum.device.events import SaveRecord
+from quorum.device.grants import GrantedVote
+from quorum.device.records import ClusterRecord
+from quorum.device.types import Vote, WitnessOffer
+from quorum.device.wire import Kind, Message
+from tests.quorum.device.desk import Desk, WitnessedNode, stores_of
+from tests.quorum.device.test_witnessed import nodes_of, record_of, ring
+from transport.witness import Reason, RecoveryClaim, WitnessAnswer, WitnessRecord
+
+ACK, NACK, WAIT = Vote.ACK, Vote.NACK, Vote.WAIT_FOR_REPLY
+RECOVERY = RecoveryClaim(1, ring(39), 1)
+
+
+def rivals() -> tuple[WitnessedNode, WitnessedNode]:
+    """Return node 1, which has the vote for a ring with the unconnected node 2, and node 3, which could have it too.
+
+    A vote lasts 2 s after a node's last message. Of these, the other members need 0.5 s to learn of its end.
+    """
+    desk = Desk()
+    node, rival = WitnessedNode(desk, 1), WitnessedNode(desk, 3)
+    assert node.join(8, {1: (0, 4), 2: (0, 4)}).vote == ACK
+    assert rival.join(8, {3: (0, 4)}, 1).answer == WitnessAnswer(Reason.NOT_CHOSEN, record_of(desk))
+    return node, rival
+
+
+def seconds_until_vote(node: WitnessedNode, *alive: WitnessedNode) -> float:
+    start = node.desk.now
+    while node.vote != ACK and node.desk.now < start + 10:
+        node.desk.pass_time(0.125, node, *alive)
+    return node.desk.now - start
+
+
+def test_each_answered_message_prolongs_the_vote() -> None:
+    node, rival = rivals()
+    node.desk.pass_time(5.0, node, rival)
+    node.leave()
+    assert seconds_until_vote(rival) == 2.0
+
+
+def test_a_shorter_heartbeat_does_not_shorten_a_vote_that_was_given() -> None:
+    node, rival = rivals()
+    node.option(heartbeat_ms=4000, witness=WitnessOffer(1, 6.5))
+    node.option(heartbeat_ms=1000, witness=WitnessOffer(1, 2.0))
+    node.leave()
+    assert seconds_until_vote(rival) == 6.5
+
+
+@pytest.mark.parametrize("asks", [False, True], ids=["notified", "in a reply"])
+@pytest.mark.parametrize(("confirmed", "seconds"), [("refusal", 0.5), ("earlier vote", 2.0)])
+def test_a_refused_ring_keeps_the_vote_until_all_its_members_know(asks: bool, confirmed: str, seconds: float) -> None:
+    """Only the confirmation of the refusal shortens the wait, and never to less than the other members need."""
+    node, rival = rivals()
+    node.answers = False
+    if asks:
+        node.join(8, {1: (0, 4), 2: None}, 3)
+    else:
+        rival.config(3)
+    assert node.vote == NACK
+    node.confirm(node.infos[-1] - (confirmed != "refusal"))
+    node.leave()
+    assert seconds_until_vote(rival) == seconds
+
+
+def test_the_confirmation_of_a_vote_does_not_end_it() -> None:
+    node, rival = rivals()
+    node.confirm(0)
+    node.leave()
+    assert seconds_until_vote(rival) == 2.0
+
+
+def test_a_released_vote_counts_until_the_other_members_know() -> None:
+    node, rival = rivals()
+    node.request(Message(Kind.ECHO_REQUEST, release=True))
+    assert seconds_until_vote(rival, node) == 0.5
+
+
+def test_a_member_that_reports_a_ring_speaks_for_all_whose_stores_it_has() -> None:
+    """Node 2 has installed the ring of node 3, so it has excluded node 1."""
+    node, rival = rivals()
+    node.leave()
+    assert rival.join(12, {2: (0, 8), 3: (0, 8)}, 3).vote == ACK
+
+
+@pytest.mark.parametrize(
+    ("seq", "members", "installed", "is_blocked"),
+    [
+        (12, {2}, {2}, False),  # node 2 has excluded node 1
+        (12, {1, 2, 3}, {3}, False),  # all who count the vote are in the new ring
+        (12, {1, 2}, set(), False),
+        (12, {2, 3}, {3}, True),  # node 2 may still be in the old ring with node 1
+        (8, {2}, {2}, True),  # not a later ring
+        (4, {1, 2}, {2}, True),  # a delayed report
+    ],
+)
+def test_only_a_later_ring_of_its_members_ends_a_vote_early(
+    seq: int, members: set[int], installed: set[int], is_blocked: bool
+) -> None:
+    granted = GrantedVote()
+    granted.give(ring(8), (1, 2))
+    granted.deliver(1, until=5.0)
+    granted.on_ring(seq, members, installed)
+    assert granted.blocked_until(ring(seq, 2), members, now=0.0) == (5.0 if is_blocked else None)
+
+
+def test_messages_of_a_node_without_the_vote_do_not_prolong_it() -> None:
+    granted = GrantedVote()
+    granted.give(ring(8), (1, 2))
+    granted.deliver(1, until=5.0)
+    granted.extend(2, until=9.0)
+    assert not granted.revoke(2, until=9.0)
+    assert granted.blocked_until(ring(12, 3), {3}, now=0.0) == 5.0
+
+
+@pytest.mark.parametrize(("seq", "holders"), [(8, (1, 2)), (12, (1, 3))], ids=["other ring", "without the sender"])
+def test_stores_that_are_not_those_of_the_reported_ring_get_no_vote(seq: int, holders: tuple[int, ...]) -> None:
+    node = WitnessedNode(Desk(), 2)
+    assert node.membership(12, 1, 2, stores=stores_of(seq, dict.fromkeys(holders, (0, 4)))).vote == WAIT
+    assert node.desk.records == {}
+
+
+def test_a_node_that_asks_gets_no_vote_of_its_previous_ring() -> None:
+    node = nodes_of()[2]
+    node.join(12, {2: (0, 8)})
+    assert node.request(Message(Kind.ASK_FOR_VOTE))[-1].vote == WAIT
+
+
+def test_a_delay_is_explained_with_its_length_and_the_record() -> None:
+    node = nodes_of()[2]
+    assert node.join(12, {2: (0, 8)}).answer == WitnessAnswer(Reason.WAITING, record_of(node.desk), 0.5)
+
+
+def test_the_stored_hold_never_shrinks() -> None:
+    """A node that has left may still count its longer vote when the arbiter restarts."""
+    nodes = nodes_of()
+    nodes[1].option(heartbeat_ms=6000, witness=WitnessOffer(1, 10.0))
+    nodes[1].leave()
+    assert ClusterRecord.decode(nodes[2].desk.records["test"]).hold >= 10.0
+
+
+def test_the_receipt_of_another_write_does_not_release_the_vote_for_half() -> None:
+    """All clusters receive all receipts."""
+    nodes = nodes_of()
+    desk = nodes[2].desk
+    desk.saves = False
+    nodes[1].leave()
+    nodes[2].join(12, {2: (0, 8)})
+    (write,) = desk.others
+    assert isinstance(write, SaveRecord)
+    desk.save(replace(write, receipt=write.receipt + 1, cluster="other"))
+    assert nodes[2].vote is None
+
+
+def outvoted() -> WitnessedNode:
+    """Return node 1, after node 2 has written alone and was lost."""
+    nodes = nodes_of()
+    nodes[1].leave()
+    nodes[2].join(12, {2: (0, 8)})
+    nodes[2].leave()
+    return WitnessedNode(nodes[1].desk, 1)
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_a_recovery_that_cannot_be_written_gets_no_receipt(has_record: bool) -> None:
+    node = outvoted() if has_record else WitnessedNode(Desk(), 1)
+    before = record_of(node.desk) if has_record else WitnessRecord()
+    node.desk.disk_error = "full"
+    assert node.join(40, {1: (0, 8)}, confirmation=RECOVERY).answer == WitnessAnswer(Reason.DISK_FAILED, before)
+
+
+def test_a_recovery_waits_for_an_earlier_write() -> None:
+    nodes = nodes_of()
+    desk, node = nodes[1].desk, nodes[1]
+    desk.saves = False
+    node.config(1, 2, initial=False, version=2)
+    stores = stores_of(40, {1: (0, 8)})
+    with pytest.raises(StopIteration):  # no reply yet
+        node.membership(40, 1, stores=stores, confirmation=RECOVERY)
+    desk.saves = True
+    desk.save(desk.others.pop())
+    (receipt,) = [each.answer for each in node.read() if each.kind == Kind.NODE_LIST_REPLY]
+    assert receipt == WitnessAnswer(Reason.WAITING, RECOVERY.record)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"confirmation": RECOVERY}, {"confirmation": replace(RECOVERY, era=0), "stores": stores_of(40, {1: (0, 8)})}],
+    ids=["without stores", "old era"],
+)
+def test_an_invalid_recovery_changes_nothing(fields: dict[str, object]) -> None:
+    node = outvoted()
+    before = record_of(node.desk)
+    assert node.membership(40, 1, **fields).vote != ACK
+    assert record_of(node.desk) == before
