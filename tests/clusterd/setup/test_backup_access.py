@@ -7,6 +7,7 @@ from dataclasses import replace
 from io import BytesIO
 from pathlib import Path
 
+import pyrage
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
@@ -33,6 +34,12 @@ def test_only_the_right_passphrase_opens_a_backup() -> None:
         encryption.decrypt_with_passphrase(WITH_PASSPHRASE, "three word")
     with pytest.raises(Failed):
         encryption.decrypt_with_passphrase(WITH_PASSPHRASE[:-1], "three words")
+
+
+def test_without_keys_the_passphrase_encrypts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The library's real function takes seconds."""
+    monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, passphrase: data + passphrase.encode())
+    assert encryption.encrypt(b"content, ", [], "three words") == b"content, three words"
 
 
 def test_each_listed_key_opens_the_backup(tmp_path: Path) -> None:

@@ -180,6 +180,21 @@ def test_a_failed_restore_is_rolled_back(host: Host, daemon: bytes | None, error
     assert host.state() == before and host.clean_up is None
 
 
+def test_a_killed_restore_is_rolled_back_by_its_guardian(host: Host) -> None:
+    before, after = host.state(), []
+
+    def kill() -> None:
+        assert host.clean_up is not None
+        host.clean_up()
+        after.append(host.state())
+        raise SystemExit
+
+    host.on_start = kill
+    with pytest.raises(SystemExit):
+        host.restore()
+    assert after == [before]
+
+
 def test_the_daemon_returns_if_the_old_files_cannot_be_moved(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FileSwap, "move_old_files", raising(OSError("read-only file system")))
     before = host.state()

@@ -91,3 +91,8 @@ def test_the_number_of_nodes_in_a_cluster_is_limited(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(clusters, "MAX_MEMBERS", 1)
     desk = Desk()
     assert [Node(desk, node).init_reply.error for node in (1, 2)] == [ErrorCode.NO_ERROR, ErrorCode.INTERNAL]
+
+
+def test_the_arbiter_asks_to_be_woken_for_a_silent_connection() -> None:
+    assert Desk().arbiter.next_timeout() is None
+    assert in_clear().arbiter.next_timeout() is not None

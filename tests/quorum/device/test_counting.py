@@ -10,8 +10,8 @@ from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Vote
 from quorum.device.heartbeat import Heartbeat
 from quorum.device.options import HeuristicsOptions
 from quorum.device.types import PATIENCE, Vote
-from quorum.device.wire import ErrorCode, Kind, ListType, Message, Tls
-from tests.quorum.device.client_world import HOLD, OPTIONS, RING, ScriptedArbiter
+from quorum.device.wire import ErrorCode, Kind, ListType, Message, Tls, encode
+from tests.quorum.device.client_world import HOLD, OPTIONS, RING, ScriptedArbiter, stores_of
 from tests.quorum.device.test_client import NEXT, connected, introduction
 from transport.witness import Reason, WitnessAnswer
 
@@ -88,7 +88,28 @@ def test_the_arbiter_learns_a_new_token_timeout() -> None:
     world = voted()
     world.client.set_options(OPTIONS, HOLD + 5, world.now)
     world.run(0.1)
-    assert [message.witness.hold for message in world.received if message.witness] == [PATIENCE + HOLD + 5]
+    announced = [(message.heartbeat_ms, message.witness.hold) for message in world.received if message.witness]
+    assert announced == [(1000, PATIENCE + HOLD + 5)]
+
+
+def test_the_stores_of_the_previous_ring_are_not_reported() -> None:
+    world = voted()
+    world.client.set_membership(NEXT, [1], stores_of(RING, 1, 2), world.now)
+    world.run(0.0)
+    assert world.received == []
+
+
+def test_a_vote_survives_a_disconnection_as_that_of_a_witness() -> None:
+    """Only such a vote counts for the whole ring."""
+    world = voted()
+    world.client.on_disconnected("connection reset", world.now)
+    assert world.casts and world.client.vote.witness and not world.client.vote.connected
+
+
+def test_heuristics_that_are_off_do_not_run() -> None:
+    world = ScriptedArbiter(replace(OPTIONS, heuristics=HeuristicsOptions(commands=(("ping", "/bin/true"),))))
+    world.start()
+    assert not any(isinstance(event, RunHeuristics) for event in world.events)
 
 
 def test_new_heuristics_run_without_a_new_connection() -> None:
@@ -117,11 +138,13 @@ def test_a_witness_vote_ends_if_another_kind_of_arbiter_answers() -> None:
     assert world.client.vote == VoteChanged(RING, connected=True, pending=True)
 
 
-@pytest.mark.parametrize("cause", ["nothing", "vote for another ring", "silence", "disconnection"])
+@pytest.mark.parametrize("cause", ["new ring", "vote for another ring", "silence", "disconnection"])
 def test_the_node_learns_when_the_arbiter_may_vote_for_others(cause: str) -> None:
     world = voted()
     world.answers = cause != "silence"
-    if cause == "vote for another ring":
+    if cause == "new ring":
+        world.client.set_membership(NEXT, [1], None, world.now)
+    elif cause == "vote for another ring":
         world.vote(Vote.NACK, NEXT)
     elif cause == "disconnection":
         world.client.on_disconnected("connection reset", world.now)
@@ -180,3 +203,15 @@ def test_the_pauses_between_attempts_grow_to_several_seconds() -> None:
         pauses.append(round(world.now - started, 3))
     assert pauses == sorted(pauses) and pauses[0] <= 0.25 and 5 <= pauses[-1] <= 10
     assert world.client.status().since == lost_at
+
+
+def test_a_tls_handshake_is_given_time_but_not_forever() -> None:
+    world = ScriptedArbiter()
+    world.answers = False
+    world.start()
+    world.client.on_connected(world.now)
+    world.client.receive(encode(GREETING), world.now)
+    world.client.handle_timeout(world.now + 1)
+    assert not world.client.status().reason
+    world.client.handle_timeout(world.now + OPTIONS.connect_timeout)
+    assert "TLS" in world.client.status().reason

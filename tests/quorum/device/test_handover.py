@@ -6,14 +6,17 @@ from dataclasses import replace
 
 import pytest
 
+from quorum.device.arbiter import Arbiter
 from quorum.device.events import SaveRecord
 from quorum.device.grants import GrantedVote
 from quorum.device.records import ClusterRecord
 from quorum.device.types import Vote, WitnessOffer
 from quorum.device.wire import Kind, Message
+from quorum.device.witness import judge
 from tests.quorum.device.desk import Desk, WitnessedNode, stores_of
 from tests.quorum.device.test_witnessed import nodes_of, record_of, ring
-from transport.witness import Reason, RecoveryClaim, WitnessAnswer, WitnessRecord
+from transport.core import SilentLog
+from transport.witness import Reason, RecoveryClaim, Stores, WitnessAnswer, WitnessRecord
 
 ACK, NACK, WAIT = Vote.ACK, Vote.NACK, Vote.WAIT_FOR_REPLY
 RECOVERY = RecoveryClaim(1, ring(39), 1)
@@ -40,6 +43,7 @@ def seconds_until_vote(node: WitnessedNode, *alive: WitnessedNode) -> float:
 
 def test_each_answered_message_prolongs_the_vote() -> None:
     node, rival = rivals()
+    node.option(keep_active_partition=True)
     node.desk.pass_time(5.0, node, rival)
     node.leave()
     assert seconds_until_vote(rival) == 2.0
@@ -58,28 +62,31 @@ def test_a_shorter_heartbeat_does_not_shorten_a_vote_that_was_given() -> None:
 def test_a_refused_ring_keeps_the_vote_until_all_its_members_know(asks: bool, confirmed: str, seconds: float) -> None:
     """Only the confirmation of the refusal shortens the wait, and never to less than the other members need."""
     node, rival = rivals()
-    node.answers = False
+    node.read()
+    node.answers, earlier = False, node.infos[-1]
     if asks:
         node.join(8, {1: (0, 4), 2: None}, 3)
     else:
         rival.config(3)
     assert node.vote == NACK
-    node.confirm(node.infos[-1] - (confirmed != "refusal"))
+    node.confirm(node.infos[-1] if confirmed == "refusal" else earlier)
     node.leave()
     assert seconds_until_vote(rival) == seconds
 
 
 def test_the_confirmation_of_a_vote_does_not_end_it() -> None:
     node, rival = rivals()
-    node.confirm(0)
+    node.read()
+    node.confirm(node.infos[-1])
     node.leave()
     assert seconds_until_vote(rival) == 2.0
 
 
 def test_a_released_vote_counts_until_the_other_members_know() -> None:
     node, rival = rivals()
+    node.option(heartbeat_ms=2000, witness=WitnessOffer(1, 4.0))
     node.request(Message(Kind.ECHO_REQUEST, release=True))
-    assert seconds_until_vote(rival, node) == 0.5
+    assert seconds_until_vote(rival, node) == 4.0 - 1.5 * 2
 
 
 def test_a_member_that_reports_a_ring_speaks_for_all_whose_stores_it_has() -> None:
@@ -126,15 +133,26 @@ def test_stores_that_are_not_those_of_the_reported_ring_get_no_vote(seq: int, ho
     assert node.desk.records == {}
 
 
-def test_a_node_that_asks_gets_no_vote_of_its_previous_ring() -> None:
+@pytest.mark.parametrize("stores", [None, stores_of(12, {2: (0, 8)})], ids=["stores unknown", "stores known"])
+def test_a_node_that_asks_gets_no_vote_of_its_previous_ring(stores: Stores | None) -> None:
     node = nodes_of()[2]
-    node.join(12, {2: (0, 8)})
+    node.membership(12, 2, stores=stores)
     assert node.request(Message(Kind.ASK_FOR_VOTE))[-1].vote == WAIT
 
 
 def test_a_delay_is_explained_with_its_length_and_the_record() -> None:
     node = nodes_of()[2]
     assert node.join(12, {2: (0, 8)}).answer == WitnessAnswer(Reason.WAITING, record_of(node.desk), 0.5)
+
+
+@pytest.mark.parametrize(("arguments", "seconds"), [({}, 2.0), ({"restarted": False}, 0.0)])
+def test_an_arbiter_assumes_by_default_that_it_has_voted_before(arguments: dict[str, bool], seconds: float) -> None:
+    """clusterd-qnetd relies on this default."""
+    desk = Desk()
+    desk.arbiter = Arbiter(nodes_of()[1].desk.records, desk.now, SilentLog(), **arguments)
+    node = WitnessedNode(desk, 2)
+    node.join(12, {2: (0, 8)})
+    assert seconds_until_vote(node) == seconds
 
 
 def test_the_stored_hold_never_shrinks() -> None:
@@ -158,6 +176,12 @@ def test_the_receipt_of_another_write_does_not_release_the_vote_for_half() -> No
     assert nodes[2].vote is None
 
 
+def test_the_record_of_a_missed_recovery_comes_from_a_good_store_of_its_era() -> None:
+    """Otherwise, no member could prove an epoch as new as the record, and no half could continue."""
+    stores = stores_of(20, {1: (1, 11), 2: (0, 15)})
+    assert judge(WitnessRecord(0, ring(9), (2,)), stores).record == WitnessRecord(1, ring(11))
+
+
 def outvoted() -> WitnessedNode:
     """Return node 1, after node 2 has written alone and was lost."""
     nodes = nodes_of()
@@ -173,6 +197,15 @@ def test_a_recovery_that_cannot_be_written_gets_no_receipt(has_record: bool) -> 
     before = record_of(node.desk) if has_record else WitnessRecord()
     node.desk.disk_error = "full"
     assert node.join(40, {1: (0, 8)}, confirmation=RECOVERY).answer == WitnessAnswer(Reason.DISK_FAILED, before)
+
+
+def test_a_recovery_records_the_configuration_of_its_node() -> None:
+    """After a restart, an older configuration must not admit a removed node again."""
+    node = outvoted()
+    node.config(1, version=5)
+    node.join(40, {1: (0, 8)}, 3, confirmation=RECOVERY)
+    stored = ClusterRecord.decode(node.desk.records["test"])
+    assert (stored.witness, stored.config_version, stored.nodes) == (RECOVERY.record, 5, (1,))
 
 
 def test_a_recovery_waits_for_an_earlier_write() -> None:

@@ -34,8 +34,7 @@ def test_lms_keeps_out_a_newcomer_that_would_win_the_tie() -> None:
     nodes[1].leave()
     assert nodes[2].membership(12, 2).vote == ACK
     nodes[1] = Node(nodes[2].desk, 1, algorithm=Algorithm.LMS)
-    nodes[1].membership(16, 1)
-    assert nodes[1].quorum(1).vote == NACK
+    assert [nodes[1].membership(16, 1).vote, nodes[1].quorum(1).vote] == [NACK, NACK]
 
 
 def test_lms_lets_a_newcomer_join_the_part_with_the_vote() -> None:

@@ -92,6 +92,11 @@ def test_nothing_is_written_after_the_quorum_was_lost(client: Client, node: Serv
     assert current_entries(client).keys() == {"dir", "file"}
 
 
+def test_a_quarantined_removal_differs_only_from_an_entry_that_exists(client: Client) -> None:
+    removal = replace(old_file("file"), type="removed")
+    assert [compare(client, removal, entry) for entry in (client.stat("file"), None)] == ["other", "same"]
+
+
 def test_a_file_that_is_removed_during_the_comparison_is_missing(client: Client) -> None:
     entry = client.stat("file")
     client.remove("file")
