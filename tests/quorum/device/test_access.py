@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from quorum.device import clusters
 from quorum.device.credentials import MAX_BYTES, DeviceCredentials, with_node
-from quorum.device.events import Enroll
+from quorum.device.events import Enroll, EnrollReply
+from quorum.device.extension import MAX_NODES
+from quorum.device.heartbeat import LONGEST, SHORTEST
 from quorum.device.types import WitnessOffer
 from quorum.device.wire import ErrorCode, Kind, Message, encode
-from tests.quorum.device.desk import Desk, Node
+from tests.quorum.device.desk import Desk, Node, stores_of
 from tests.quorum.device.test_session import PREINIT, in_clear, init
+from transport.errors import WireError
+from transport.witness import Reason, WitnessAnswer, WitnessRecord
 
 
 def block(label: bytes, content: bytes) -> bytes:
     return b"-----BEGIN %s-----\n%s\n-----END %s-----\n" % (label, content, label)
 
 
+TOO_MANY = tuple(range(1, MAX_NODES + 2))
 FIRST, SECOND = b"1" * 32, b"2" * 32
 CREDENTIALS = DeviceCredentials(
     block(b"PRIVATE KEY", b"a"), block(b"CERTIFICATE", b"b"), block(b"CERTIFICATE", b"c"), frozenset({FIRST})
@@ -67,6 +73,35 @@ def test_clear_text_after_starttls_ends_the_connection() -> None:
     assert desk.send(1, init()) == [] and 1 in desk.closed
 
 
+def test_a_message_behind_starttls_is_not_processed_after_the_handshake() -> None:
+    """Anyone on the network could have appended it."""
+    desk = in_clear()
+    desk.send(1, PREINIT, Message(Kind.STARTTLS, seq=2), init())
+    desk.arbiter.on_secured(1, "test", desk.now)
+    assert [reply.error for reply in desk.send(1, Message(Kind.ECHO_REQUEST, seq=4))] == [ErrorCode.INIT_REQUIRED]
+
+
+def test_an_enrollment_needs_a_name_and_a_request() -> None:
+    desk = Desk()
+    desk.connect(1)
+    assert desk.send(1, Message(Kind.ENROLL, seq=3))[0].error == ErrorCode.OPTION_MISSING
+    desk.arbiter.answer_enrollment(1, EnrollReply(1.5, b"C", b"A"), desk.now)
+    assert desk.arbiter.next_event() is None and desk.others == []
+
+
+def test_a_connection_is_answered_until_it_ends_and_then_forgotten() -> None:
+    node = Node(Desk(), 1)
+    assert node.request(Message(Kind.ECHO_REQUEST)) == [Message(Kind.ECHO_REPLY, seq=node.seq)]
+    node.leave()
+    assert node.desk.arbiter.status().connections == 0
+
+
+@pytest.mark.parametrize("seconds", [SHORTEST, LONGEST])
+def test_the_arbiter_accepts_every_heartbeat_that_a_node_may_choose(seconds: float) -> None:
+    node = Node(Desk(), 1, heartbeat_ms=round(seconds * 1000))
+    assert not node.init_reply.error and not node.option(heartbeat_ms=round(seconds * 1000))[0].error
+
+
 def test_a_closed_connection_is_forgotten_with_its_remaining_messages() -> None:
     desk = Desk()
     desk.connect(1, certified="other")
@@ -96,3 +131,18 @@ def test_the_number_of_nodes_in_a_cluster_is_limited(monkeypatch: pytest.MonkeyP
 def test_the_arbiter_asks_to_be_woken_for_a_silent_connection() -> None:
     assert Desk().arbiter.next_timeout() is None
     assert in_clear().arbiter.next_timeout() is not None
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"kind": Kind.NODE_LIST, "stores": stores_of(8, dict.fromkeys(TOO_MANY))},
+        {"kind": Kind.VOTE_INFO, "answer": WitnessAnswer(Reason.VOTED, WitnessRecord(holders=TOO_MANY))},
+        {"kind": Kind.SET_OPTION, "keep_active_partition": 2},
+    ],
+    ids=["stores", "holders", "flag"],
+)
+def test_a_field_beyond_its_limit_is_refused(fields: dict[str, Any]) -> None:
+    message = Message(**fields)
+    with pytest.raises(WireError):
+        Message(message.kind).read(encode(message)[6:])

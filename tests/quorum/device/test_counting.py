@@ -7,10 +7,11 @@ from dataclasses import replace
 import pytest
 
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, VoteChanged
+from quorum.device.frames import encode_frame
 from quorum.device.heartbeat import Heartbeat
 from quorum.device.options import HeuristicsOptions
 from quorum.device.types import PATIENCE, Vote
-from quorum.device.wire import ErrorCode, Kind, ListType, Message, Tls, encode
+from quorum.device.wire import ErrorCode, Kind, ListType, Message, NodeState, Tls, encode
 from tests.quorum.device.client_world import HOLD, OPTIONS, RING, ScriptedArbiter, stores_of
 from tests.quorum.device.test_client import NEXT, connected, introduction
 from transport.witness import Reason, WitnessAnswer
@@ -106,6 +107,28 @@ def test_a_vote_survives_a_disconnection_as_that_of_a_witness() -> None:
     assert world.casts and world.client.vote.witness and not world.client.vote.connected
 
 
+def test_the_vote_ends_before_it_is_released() -> None:
+    """The arbiter may vote for others as soon as it receives the release."""
+    world = voted()
+    world.client.close(world.now)
+    first = world.client.next_event()
+    assert isinstance(first, VoteChanged) and not first.cast
+
+
+def test_another_arbiter_ends_the_vote_even_without_a_connection() -> None:
+    world = voted()
+    world.client.on_disconnected("connection reset", world.now)
+    world.client.set_options(replace(OPTIONS, host="other"), HOLD, world.now)
+    assert not world.casts
+
+
+def test_a_new_verdict_is_reported_with_the_states_of_the_nodes() -> None:
+    world = voted()
+    world.client.set_quorum(False, [1], [1, 2], world.now)
+    world.run(0.0)
+    assert [listed.state for listed in world.received[-1].nodes] == [NodeState.MEMBER, NodeState.DEAD]
+
+
 def test_heuristics_that_are_off_do_not_run() -> None:
     world = ScriptedArbiter(replace(OPTIONS, heuristics=HeuristicsOptions(commands=(("ping", "/bin/true"),))))
     world.start()
@@ -174,10 +197,11 @@ def test_an_answer_applies_only_to_its_ring_and_connection() -> None:
         [replace(GREETING, tls=Tls.UNSUPPORTED)],
         [replace(GREETING, seq=9)],
         [GREETING, ACK],
+        [GREETING, replace(introduction(witness=True), error=None)],
         [GREETING, replace(introduction(witness=True), seq=9)],
         [GREETING, replace(introduction(witness=True), error=ErrorCode.DUPLICATE_NODE_ID)],
     ],
-    ids=["vote in clear", "TLS skipped", "no TLS", "other greeting", "early vote", "other reply", "refused"],
+    ids=["vote in clear", "TLS skipped", "no TLS", "other greeting", "early vote", "invalid", "other reply", "refused"],
 )
 def test_a_session_needs_tls_and_the_arbiters_consent(messages: list[Message]) -> None:
     world = ScriptedArbiter()
@@ -187,6 +211,22 @@ def test_a_session_needs_tls_and_the_arbiters_consent(messages: list[Message]) -
     for message in messages:
         world.tell(message)
     assert world.last(Disconnect) and not world.client.vote.connected and not world.casts
+
+
+@pytest.mark.parametrize("body", [b"", b"x"])
+def test_an_unknown_kind_of_message_ends_only_the_connection(body: bytes) -> None:
+    world = voted()
+    world.client.receive(encode_frame(999, body), world.now)
+    assert not world.client.vote.connected
+
+
+def test_a_late_handshake_of_a_closed_connection_starts_nothing() -> None:
+    """The introduction would be sent in clear."""
+    world = voted()
+    world.client.on_disconnected("connection reset", world.now)
+    world.client.on_secured(world.now)
+    world.run(0.0)
+    assert world.received == []
 
 
 def test_the_pauses_between_attempts_grow_to_several_seconds() -> None:

@@ -7,15 +7,18 @@ from dataclasses import replace
 import pytest
 
 from quorum.device.arbiter import Arbiter
+from quorum.device.cluster import MAX_HOLD
 from quorum.device.events import SaveRecord
 from quorum.device.grants import GrantedVote
-from quorum.device.records import ClusterRecord
+from quorum.device.records import SAVE_AGAIN, ClusterRecord
 from quorum.device.types import Vote, WitnessOffer
 from quorum.device.wire import Kind, Message
 from quorum.device.witness import judge
 from tests.quorum.device.desk import Desk, WitnessedNode, stores_of
 from tests.quorum.device.test_witnessed import nodes_of, record_of, ring
+from transport.checksum import append_checksum, strip_checksum
 from transport.core import SilentLog
+from transport.errors import WireError
 from transport.witness import Reason, RecoveryClaim, Stores, WitnessAnswer, WitnessRecord
 
 ACK, NACK, WAIT = Vote.ACK, Vote.NACK, Vote.WAIT_FOR_REPLY
@@ -49,6 +52,29 @@ def test_each_answered_message_prolongs_the_vote() -> None:
     assert seconds_until_vote(rival) == 2.0
 
 
+def test_a_better_ring_does_not_take_the_vote_away() -> None:
+    node, rival = rivals()
+    node.heuristics(False)
+    assert (node.vote, rival.vote) == (ACK, NACK)
+
+
+def test_a_new_connection_prolongs_the_vote() -> None:
+    node, rival = rivals()
+    node.leave()
+    node.desk.pass_time(1.0, rival)
+    WitnessedNode(node.desk, 1).leave()
+    assert seconds_until_vote(rival) == 2.0
+
+
+@pytest.mark.parametrize(("announced", "seconds"), [(0.1, 6.0), (1e6, MAX_HOLD)])
+def test_an_announced_hold_counts_only_within_its_limits(announced: float, seconds: float) -> None:
+    """It is at least 1.5 heartbeats, and no node can block the vote for days."""
+    node, _ = rivals()
+    node.option(heartbeat_ms=4000, witness=WitnessOffer(1, announced))
+    node.leave()
+    assert node.desk.arbiter.status().clusters[0].waiting_until == node.desk.now + seconds
+
+
 def test_a_shorter_heartbeat_does_not_shorten_a_vote_that_was_given() -> None:
     node, rival = rivals()
     node.option(heartbeat_ms=4000, witness=WitnessOffer(1, 6.5))
@@ -80,6 +106,12 @@ def test_the_confirmation_of_a_vote_does_not_end_it() -> None:
     node.confirm(node.infos[-1])
     node.leave()
     assert seconds_until_vote(rival) == 2.0
+
+
+def test_a_reply_that_changes_no_vote_leaves_the_last_one_in_force() -> None:
+    node, _ = rivals()
+    node.quorum(1, 2)
+    assert node.request(Message(Kind.ASK_FOR_VOTE))[-1].vote == ACK
 
 
 def test_a_released_vote_counts_until_the_other_members_know() -> None:
@@ -163,8 +195,8 @@ def test_the_stored_hold_never_shrinks() -> None:
     assert ClusterRecord.decode(nodes[2].desk.records["test"]).hold >= 10.0
 
 
-def test_the_receipt_of_another_write_does_not_release_the_vote_for_half() -> None:
-    """All clusters receive all receipts."""
+def awaiting_write() -> tuple[WitnessedNode, SaveRecord]:
+    """Return node 2, whose vote for half of the data waits for the returned write."""
     nodes = nodes_of()
     desk = nodes[2].desk
     desk.saves = False
@@ -172,8 +204,44 @@ def test_the_receipt_of_another_write_does_not_release_the_vote_for_half() -> No
     nodes[2].join(12, {2: (0, 8)})
     (write,) = desk.others
     assert isinstance(write, SaveRecord)
-    desk.save(replace(write, receipt=write.receipt + 1, cluster="other"))
-    assert nodes[2].vote is None
+    return nodes[2], write
+
+
+def test_a_lost_store_does_not_make_a_majority_that_need_not_wait_for_the_disk() -> None:
+    node = nodes_of()[2]
+    node.desk.saves = False
+    node.join(12, {1: None, 2: (0, 8)})
+    assert node.vote is None
+
+
+def test_the_receipt_of_another_write_does_not_release_the_vote_for_half() -> None:
+    """All clusters receive all receipts. Here, it is that of the previous write."""
+    node, write = awaiting_write()
+    assert write.receipt > 1
+    node.desk.save(replace(write, receipt=write.receipt - 1, cluster="other"))
+    assert node.vote is None
+
+
+def test_a_write_that_ends_after_a_long_pause_gives_no_vote_to_a_silent_node() -> None:
+    node, write = awaiting_write()
+    node.desk.now += 20
+    node.desk.save(write)
+    assert node.vote is None and node.desk.arbiter.status().connections == 0
+
+
+def test_a_failed_write_is_repeated_without_further_messages() -> None:
+    node, write = awaiting_write()
+    desk = node.desk
+    desk.arbiter.on_saved(write.receipt, "full", desk.now)
+    desk.saves = True
+    desk.pass_time(SAVE_AGAIN)
+    assert node.vote == ACK
+
+
+def test_a_record_of_a_later_version_is_not_misread() -> None:
+    data = strip_checksum(nodes_of()[1].desk.records["test"])
+    with pytest.raises(WireError):
+        ClusterRecord.decode(append_checksum(b"\x02" + data[1:]))
 
 
 def test_the_record_of_a_missed_recovery_comes_from_a_good_store_of_its_era() -> None:
@@ -196,7 +264,8 @@ def test_a_recovery_that_cannot_be_written_gets_no_receipt(has_record: bool) -> 
     node = outvoted() if has_record else WitnessedNode(Desk(), 1)
     before = record_of(node.desk) if has_record else WitnessRecord()
     node.desk.disk_error = "full"
-    assert node.join(40, {1: (0, 8)}, confirmation=RECOVERY).answer == WitnessAnswer(Reason.DISK_FAILED, before)
+    for _ in range(2):  # the second attempt falls into the pause after the failure
+        assert node.join(40, {1: (0, 8)}, confirmation=RECOVERY).answer == WitnessAnswer(Reason.DISK_FAILED, before)
 
 
 def test_a_recovery_records_the_configuration_of_its_node() -> None:
@@ -208,7 +277,8 @@ def test_a_recovery_records_the_configuration_of_its_node() -> None:
     assert (stored.witness, stored.config_version, stored.nodes) == (RECOVERY.record, 5, (1,))
 
 
-def test_a_recovery_waits_for_an_earlier_write() -> None:
+def queued_recovery() -> dict[int, WitnessedNode]:
+    """Return two nodes. The recovery of node 1 waits for an earlier write, which is the last of the other events."""
     nodes = nodes_of()
     desk, node = nodes[1].desk, nodes[1]
     desk.saves = False
@@ -217,7 +287,22 @@ def test_a_recovery_waits_for_an_earlier_write() -> None:
     with pytest.raises(StopIteration):  # no reply yet
         node.membership(40, 1, stores=stores, confirmation=RECOVERY)
     desk.saves = True
+    return nodes
+
+
+def test_a_queued_recovery_ends_with_the_connection_of_its_node() -> None:
+    """Its operator got no receipt. The other node can still continue alone."""
+    nodes = queued_recovery()
+    desk = nodes[1].desk
+    nodes[1].leave()
     desk.save(desk.others.pop())
+    nodes[2].join(44, {2: (0, 8)})
+    assert nodes[2].vote == ACK and record_of(desk).era == 0
+
+
+def test_a_queued_recovery_is_written_after_the_earlier_write() -> None:
+    node = queued_recovery()[1]
+    node.desk.save(node.desk.others.pop())
     (receipt,) = [each.answer for each in node.read() if each.kind == Kind.NODE_LIST_REPLY]
     assert receipt == WitnessAnswer(Reason.WAITING, RECOVERY.record)
 

@@ -23,6 +23,24 @@ def test_ffsplit_waits_while_the_members_of_a_ring_disagree(seq: int, members: t
     assert nodes_of(2)[1].membership(seq, *members).vote == WAIT
 
 
+def test_ffsplit_does_not_complete_a_decision_that_a_later_report_contradicts() -> None:
+    nodes = nodes_of(2)
+    nodes[2].answers = False
+    split(nodes, (1,), (2,))
+    assert votes(nodes) == [None, NACK]
+    nodes[2].membership(16, 1, 2)
+    nodes[2].confirm(nodes[2].infos[-1])
+    assert nodes[1].vote is None
+
+
+def test_lms_forgets_a_node_that_leaves_while_it_waits() -> None:
+    nodes = nodes_of(2, algorithm=Algorithm.LMS)
+    assert nodes[1].membership(12, 1).vote == WAIT
+    nodes[1].leave()
+    nodes[2].desk.pass_time(3, nodes[2])
+    assert nodes[2].membership(12, 2).vote == ACK
+
+
 def test_ffsplit_gives_no_vote_to_less_than_half() -> None:
     nodes = nodes_of(5)
     split(nodes, (1, 2), (3, 4), (5,))
