@@ -277,7 +277,7 @@ class Admission:
             try:
                 record = json.loads(bytes(entry.data)) if entry is not None else {}
                 node, by = int(record["node"]), str(record["by"])[:128]
-            except (ValueError, TypeError, KeyError, RecursionError):
+            except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
                 node, by = 0, ""
             if node in self._cluster.config.transport.nodes:
                 continue  # it has not left yet, or has failed to leave
@@ -387,7 +387,7 @@ class Admission:
                 "ticket": str(record["ticket"]),
                 "token": record["token"],
             }
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
             return {"identity": "", "nodeid": 0, "ticket": "", "token": None}
 
     async def _write_record(self, host: JoiningHost, node: NodeId, ticket: str, token: str | None) -> None:

@@ -19,7 +19,7 @@ from transport.errors import ClusterError
 from transport.ids import NodeId
 
 Answer = TypeVar("Answer")
-INVALID = (ValueError, TypeError, KeyError, RecursionError)
+INVALID = (ValueError, TypeError, KeyError, OverflowError, RecursionError)
 """The errors of messages that this version does not understand. They may be from a newer one."""
 
 

@@ -95,7 +95,7 @@ def matches(password: str, file: bytes) -> bool:
             return False
         digest = _digest(password, bytes.fromhex(record["salt"]), n, r, p)
         return hmac.compare_digest(digest, bytes.fromhex(record["hash"]))
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
         return False
 
 

@@ -65,7 +65,7 @@ def expired(file: bytes, now: float) -> bool:
     try:
         content: Any = json.loads(file)
         return not now < float(content["expires"]) <= now + 2 * MAX_TTL
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
         return True
 
 

@@ -90,7 +90,7 @@ def token_path(name: str) -> str:
 
 def decode_token_uses(data: bytes) -> dict[str, float]:
     """Decode a node's status value TOKEN_USES. Ignore what is not valid."""
-    return {name: float(then) for name, then in _fields(data).items() if isinstance(then, int)}
+    return {name: float(then) for name, then in _fields(data).items() if isinstance(then, int) and abs(then) < 1 << 63}
 
 
 def new_secret() -> str:

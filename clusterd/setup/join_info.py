@@ -54,7 +54,7 @@ def decode(text: str) -> JoinInfo:
         return JoinInfo(
             str(fields["ipAddress"]), int(fields.get("port", WEB_PORT)), str(fields["fingerprint"]), cluster, links
         )
-    except (binascii.Error, ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except (binascii.Error, ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
         text = "neither an address nor a complete string from `clusterctl join-info`"
         raise UsageError(text, "copy the whole string") from None
 
