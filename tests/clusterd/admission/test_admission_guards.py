@@ -12,12 +12,16 @@ import pytest
 from cfs.errors import Conflict
 from clusterd.admission import tokens
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER, LEAVING_FOLDER, Busy, NotAdmitted
-from clusterd.admission.checks import CLOCK_LIMIT, check_host
+from clusterd.admission.checks import CLOCK_LIMIT, DEVICE_LEVEL, check_host, choose_id
+from clusterd.admission.device_votes import PATIENCE
 from clusterd.admission.rate_limit import FAILURES
+from clusterd.config import device_section
+from clusterd.config.draft import ConfigDraft
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests import JoiningHost, Part
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
-from tests.clusterd.admission.test_admission import HP4, NOW, TICKET, TOKEN, World
+from tests.clusterd.admission.test_admission import HP4, NOW, TICKET, TOKEN, World, with_device
+from tests.clusterd.admission.test_device_votes import World as DeviceWorld
 from tests.clusterd.config.samples import BASE, config_of, identity, node, nodelist, three
 from transport.errors import Refused
 from transport.ids import MAX_RING_MEMBERS
@@ -122,6 +126,11 @@ def test_the_file_of_a_token_depends_only_on_its_secret_and_does_not_reveal_it()
     assert secret not in tokens.token_path(TOKEN)
 
 
+def test_only_the_first_part_of_a_token_is_a_partial_token():
+    texts = ["GAD2O2ETMM54NXG2NWZSZD6BVY", TOKEN, "copper-kettle-41"]
+    assert [tokens.is_partial_token(text) for text in texts] == [True, False, False]
+
+
 # -- nodes and other joins -----------------------------------------------------------------------------------
 
 
@@ -184,6 +193,48 @@ async def test_a_cancellation_waits_for_the_admission_that_it_cancels(world: Wor
     assert cancelled["stays"] is False and "hp4" not in world.cluster.names()
 
 
+async def test_the_deadline_does_not_interfere_with_a_cancellation(world: World):
+    """The token is restored once. A second time could revive it after another host has used it."""
+    await admit(world)
+    await world.admission.remove_unfinished_joins()
+    world.now += JOIN_DEADLINE
+    before_next_change(world, lambda: asyncio.sleep(0))
+    await asyncio.gather(world.admission.cancel_join("hp4", TICKET), world.admission.remove_unfinished_joins())
+    assert "hp4" not in world.cluster.names() and world.there(tokens.token_path(TOKEN))
+
+
+async def test_a_recent_join_does_not_hide_one_that_is_overdue(world: World):
+    await world.put(f"{JOINING_FOLDER}/old", b"")
+    await world.admission.remove_unfinished_joins()
+    world.now += JOIN_DEADLINE
+    await world.put(f"{JOINING_FOLDER}/new", b"")
+    await world.admission.remove_unfinished_joins()
+    assert world.there(f"{JOINING_FOLDER}/new") and not world.there(f"{JOINING_FOLDER}/old")
+
+
+@pytest.mark.parametrize("device, votes", [(False, [1, 1, 1, 1]), (True, [1, 1])])
+async def test_the_first_change_towards_the_vote_is_tried_in_advance(world: World, device: bool, votes: list[int]):
+    """It gives the host one vote or, if there is a quorum device, takes the device's vote away."""
+    tried: list[bytes] = []
+    world.cluster.objections = lambda text: tried.append(text) or []  # type: ignore[method-assign]
+    if device:
+        await with_device(world)
+    await admit(world, replace(HP4, level=DEVICE_LEVEL))
+    assert [one.votes for one in config_of(tried[0].decode()).transport.nodes.values()] == votes
+    assert device_section.device_votes(ConfigDraft(tried[0])) == 0
+
+
+async def test_the_device_keeps_its_votes_while_a_command_is_still_making_changes():
+    """Each change restarts the wait, or the device would get its vote back in the middle of a join."""
+    world = DeviceWorld()
+    for _ in range(3):
+        await world.wait(PATIENCE - 1)
+        world.edit(lambda _: None)
+    assert world.votes == 1
+    await world.wait()
+    assert world.votes == 0
+
+
 async def test_a_join_does_not_bring_back_a_replaced_key_for_the_arbiter(world: World):
     await world.put(DEVICE_CREDENTIALS, b"old key")
     before_next_change(world, lambda: world.put(DEVICE_CREDENTIALS, b"new key"))
@@ -236,3 +287,7 @@ def test_a_full_cluster_admits_nobody():
     config = config_of(BASE + nodelist(*(node(10 + number) for number in range(MAX_RING_MEMBERS))), "n10")
     problems, _ = check_host(HP4, config, (), "0.1.0")
     assert ["maximum" in problem.message for problem in problems] == [True]
+
+
+def test_the_first_id_is_used_if_it_is_free():
+    assert choose_id(config_of(BASE + nodelist(node(2)), "n2"), None, ()) == 1

@@ -18,10 +18,10 @@ async def cluster() -> Cluster:
     return Cluster()
 
 
-def receive(cluster: Cluster, ended: object, key: str = KEY) -> None:
-    """Let node 1 receive a status value from node 2."""
-    cluster.values[2][key] = json.dumps(ended).encode()
-    cluster.nodes[1].on_value_changed(ValueChanged(2, key))
+def receive(cluster: Cluster, ended: object) -> None:
+    """Let node 1 receive a list from node 2."""
+    cluster.values[2][KEY] = json.dumps(ended).encode()
+    cluster.nodes[1].on_value_changed(ValueChanged(2, KEY))
 
 
 @pytest.mark.parametrize("logouts", [1, MAX_LISTED + 2])
@@ -64,7 +64,9 @@ async def test_a_list_that_is_still_too_long_keeps_the_latest_logouts(
     assert [user for user in "bca" if cluster.nodes[1].has_ended(user, session(0))] == ["c", "a"]
 
 
-@pytest.mark.parametrize("ended", [{session(0): float("inf")}, {session(0): NOW, "-1": NOW}])
+@pytest.mark.parametrize("ended", [{session(0): float("inf")}, {session(0): NOW, "1-z": NOW}])
 async def test_a_list_with_an_invalid_entry_is_ignored_as_a_whole(cluster: Cluster, ended: dict[str, float]):
+    cluster.nodes[1].end("bob", session(0))
+    sent = cluster.sent
     receive(cluster, {"anna": ended})
-    assert not cluster.nodes[1].has_ended("anna", session(0))
+    assert not cluster.nodes[1].has_ended("anna", session(0)) and cluster.sent == sent

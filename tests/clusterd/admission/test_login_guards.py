@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from typing import Any
 
 import pytest
 
-from clusterd.admission import password, web_users
+from cfs.node_status.service import ValueChanged
+from clusterd.admission import ended_sessions, password, web_users
 from clusterd.admission.login import LINK_LIFETIME
 from clusterd.admission.password_check import KEY, NotAdmitted
 from clusterd.admission.rate_limit import (
@@ -18,6 +20,7 @@ from clusterd.admission.rate_limit import (
     WINDOW,
     Attempts,
     ClusterFailures,
+    counted_address,
     counted_network,
 )
 from clusterd.admission.sessions import LIFETIME, Ticket, issue_ticket
@@ -71,6 +74,14 @@ async def test_a_forged_ticket_cannot_end_a_session(world: LoginWorld):
     for forged in (ticket[:-1], "no ticket"):
         assert world.login.log_out(forged) == {"ended": False}
     assert world.login.identify(ticket) is not None
+
+
+async def test_a_logout_ends_the_session_on_other_nodes(world: LoginWorld):
+    ticket, other = await log_in(world), world.another_node()
+    world.login.log_out(ticket)
+    for node in list(world.values):
+        other.on_value_changed(ValueChanged(node, ended_sessions.KEY))
+    assert other.identify(ticket) is None
 
 
 @pytest.mark.parametrize("age, valid", [(-3600, False), (-30, True), (LIFETIME - 1, True), (LIFETIME, False)])
@@ -193,11 +204,12 @@ def test_a_password_file_cannot_demand_unlimited_work(monkeypatch: pytest.Monkey
         ("abck7#m123", False),
         ("abc7#m123", True),
         ("k7#mPHP1-lab", True),  # "hp1" must not hide the longer name
+        ("k7#mn1n1P", True),
         ("x7#mPqxx", False),  # a name of one letter is ignored
     ],
 )
 def test_the_limits_of_a_weak_password(text: str, weak: bool):
-    assert bool(password.find_weakness(text, ["x", "hp1", "HP1-lab"])) is weak
+    assert bool(password.find_weakness(text, ["x", "n1", "hp1", "HP1-lab"])) is weak
 
 
 # -- guesses -------------------------------------------------------------------------------------------------
@@ -208,6 +220,19 @@ async def test_a_password_that_was_wrong_for_one_user_still_works_for_another(wo
     with pytest.raises(NotAdmitted):
         await log_in(world, "bob")
     assert await log_in(world, "anna")
+
+
+async def test_an_address_waits_until_the_very_end_and_does_not_queue_behind_others(world: LoginWorld):
+    check = world.password_check()
+    for _ in range(FAILURES):
+        check.count_attempt(ADDRESS)
+    world.now += WINDOW - 0.5
+    other = asyncio.create_task(check.is_password("10.0.0.8", "guess", b"", ""))
+    await asyncio.sleep(0)
+    with pytest.raises(NotAdmitted):
+        await check.is_password(ADDRESS, "guess", b"", "")
+    assert not other.done()
+    await other
 
 
 async def test_wrong_passwords_on_all_nodes_add_up(world: LoginWorld):
@@ -260,12 +285,17 @@ def test_an_address_waits_again_after_each_further_failure():
 
 def test_an_address_that_keeps_failing_is_not_displaced_by_others():
     attempts = Attempts()
-    for number in range(MAX_ADDRESSES + 1):
-        attempts.failed(ADDRESS if number in range(FAILURES - 1) else str(number), 0.0)
-    attempts.failed(ADDRESS, 0.0)
-    for number in range(FAILURES):
-        attempts.failed(f"late {number}", 0.0)
+    for number in range(MAX_ADDRESSES):
+        attempts.failed(str(number), 0.0)
+    for turn in range(FAILURES):
+        attempts.failed(ADDRESS, 0.0)
+        for number in range(MAX_ADDRESSES // 3):
+            attempts.failed(f"{turn} {number}", 0.0)
     assert attempts.wait(ADDRESS, 0.0) == WINDOW
+
+
+def test_both_halves_of_an_ipv6_network_count_as_one_address():
+    assert counted_address("fd00::1") == counted_address("fd00::ffff:0:0:1")
 
 
 @pytest.mark.parametrize(

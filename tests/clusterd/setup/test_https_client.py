@@ -177,6 +177,14 @@ def test_a_server_without_tls_is_a_failure(server: Server, client: HttpsClient):
         client.get("/join")
 
 
+@pytest.mark.parametrize(
+    "host, error, reason",
+    [("hp1", socket.gaierror(), "does not resolve"), ("fe80::1%none7", OSError(), "no interface none7")],
+)
+def test_a_wrong_address_is_not_blamed_on_the_member(host: str, error: OSError, reason: str):
+    assert reason in https_client.connection_error(host, 8006, error).message
+
+
 def test_a_closed_port_is_a_failure(monkeypatch: pytest.MonkeyPatch):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

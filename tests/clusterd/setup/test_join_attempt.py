@@ -8,6 +8,7 @@ import socket
 import stat
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,10 +17,11 @@ from cfs.limits import LEVEL
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
 from clusterd.admission.checks import JOIN_VERSION
 from clusterd.client import ConfigRefused, Conflict, Denied, Failed, NoDaemon, NotFound, OutcomeUnknown
-from clusterd.config import amend, authkey
+from clusterd.config import amend, authkey, device_section
+from clusterd.config.draft import ConfigDraft
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
-from clusterd.setup import certificate_renewal, join
+from clusterd.setup import certificate_renewal, join, join_info
 from clusterd.setup.join import JoinAttempt, JoinRequest
 from clusterd.setup.names import LinkAddress
 from clusterd.setup.processes.service import Started
@@ -52,6 +54,7 @@ class Host:
         self.guardian: Callable[[], object] | None = None
         self.quorate_at = self.writable_at = 0.0
         self.config = ADMITTED
+        self.changes: list[tuple[int, int]] = []  # the votes of this host and of the quorum device
         self.removed: list[str] = []
         self.sent: dict[str, Any] = {}  # path -> the last request
         self.failures: dict[str, list[BaseException]] = {}
@@ -114,6 +117,7 @@ class Host:
         assert self.now >= max(self.quorate_at, self.writable_at), "the host must not vote before it has the files"
         self._step("vote")
         self.config = text
+        self.changes.append((self.votes, device_section.device_votes(ConfigDraft(text.encode()))))
         return {}
 
     def remove(self, path: str) -> None:
@@ -239,6 +243,18 @@ def test_probes_are_answered_only_for_the_members_and_their_secret(host: Host, m
     assert answered == [{0: 5405}, bytes.fromhex(host.sent["/join/measure"]["probe"]), [(0, "10.0.0.1")]]
 
 
+def test_an_unknown_host_is_no_member_if_the_daemon_does_not_answer():
+    def fail(*_: object) -> None:
+        raise NoDaemon("it is restarting")
+
+    assert not join.is_member(config_of(ADMITTED), "10.9.9.9", SimpleNamespace(value=fail))  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("address, port", [("10.0.0.1", 8006), ("fd00::1", 443)])
+def test_a_printed_address_leads_to_the_member(address: str, port: int):
+    assert join_info.decode(join_info.format_member(address, port)) == join_info.JoinInfo(address, port)
+
+
 # -- joins that succeed --------------------------------------------------------------------------------------
 
 
@@ -274,10 +290,23 @@ def test_a_join_survives_concurrent_changes(host: Host, step: str, error: Except
     assert host.votes == 2
 
 
+def test_the_quorum_device_has_no_vote_while_the_host_gets_its_own(host: Host):
+    """Otherwise, two parts of the cluster could be quorate."""
+
+    def add_device(draft: ConfigDraft) -> None:
+        device_section.set_arbiter(draft, {"host": "10.0.0.9"})
+        device_section.step_towards(draft, 1)
+
+    host.config = amend.next_version(ADMITTED.encode(), add_device).decode()
+    host.join()
+    assert host.changes == [(0, 0), (1, 0)]
+
+
 def test_an_error_after_the_vote_does_not_undo_the_join(host: Host):
     host.failures["transaction"] = [Failed("the store is full")]
     host.join()
     assert host.files["authkey"] == CLUSTER_KEY and "/join/back" not in host.sent
+    assert not host.failures["transaction"]
 
 
 # -- joins that fail -----------------------------------------------------------------------------------------
