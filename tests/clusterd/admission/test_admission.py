@@ -71,7 +71,7 @@ class Cluster:
             self._index += 1
             operation: Operation = operation_of(part, self._index.to_bytes(16, "big"))
             result = self.state.apply(operation, self._index).result
-            assert result.ok or part.op == "mkdir", (part, result)
+            assert result.ok, (part, result)
 
     async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
         self.measured = (targets, secret)
