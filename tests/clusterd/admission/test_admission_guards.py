@@ -194,7 +194,7 @@ async def test_a_cancellation_waits_for_the_admission_that_it_cancels(world: Wor
 
 
 async def test_the_deadline_does_not_interfere_with_a_cancellation(world: World):
-    """The token is restored once. A second time could revive it after another host has used it."""
+    """The later of the two removals waits for the earlier one, and then finds nothing left to do."""
     await admit(world)
     await world.admission.remove_unfinished_joins()
     world.now += JOIN_DEADLINE
