@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping
 
 from clusterd.client import Conflict, Failed, NoQuorum
@@ -13,9 +16,12 @@ from guests.config.machine import Machine
 from guests.config.storage import Volume
 from guests.fencing import guard, watchdog
 from guests.fencing.timing import find_quorum_obstacles
-from guests.qemu.places import Process, read_record, write_record
+from guests.qemu.places import Places, Process, read_record, write_record
 from guests.qemu.programs import run_program
 from guests.service.host import Host
+
+_START_TIMEOUT = 30.0  # seconds for the guard of a lab
+_starting = threading.Lock()
 
 
 def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:
@@ -47,12 +53,28 @@ async def start_guard(host: Host) -> None:
 
 async def keep_guard(host: Host) -> None:
     """Start the guard again if it has ended while a guest's QEMU was starting, when there was nothing to kill."""
-    if not host.places.in_lab:
+    if host.places.in_lab:
+        await asyncio.to_thread(_keep_lab_guard, host.places, host.cluster.path)
+    else:
         await asyncio.to_thread(run_program, "systemctl", "start", guard.UNIT)
-        return
-    record = host.places.run / "guard"
-    if not ((known := read_record(record)) and Process(*known).exists()):
-        words = ["guard", "--socket", host.cluster.path, "--lab", str(host.places.lab)]
-        child = subprocess.Popen([sys.executable, "-m", "guests", *words], stdin=subprocess.DEVNULL)
+
+
+def _keep_lab_guard(places: Places, daemon: str) -> None:
+    """Start the guard unless it is running, and wait until it is ready, as systemd does. daemon: the node's socket."""
+    record = places.run / "guard"
+    with _starting, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:
+        if (known := read_record(record)) and Process(*known).exists():
+            return
+        notifications.bind("")  # the kernel chooses an abstract name
+        notifications.settimeout(_START_TIMEOUT)
+        command = [sys.executable, "-m", "guests", "guard", "--socket", daemon, "--lab", str(places.lab)]
+        environment = {**os.environ, "NOTIFY_SOCKET": f"@{notifications.getsockname()[1:].decode()}"}
+        child = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment)
+        try:
+            notifications.recv(1)
+        except TimeoutError:
+            child.kill()
+            child.wait()
+            raise Failed("the guard of protected guests did not start", f"see {places.lab}/services.log") from None
         child.returncode = 0  # prevents a warning: it outlives this process
         write_record(record, Process(child.pid, read_stat(child.pid).start))

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuorum, OutcomeUnknown
+from clusterd.host.systemd import Notifier
 from guests.config.protection import MAX_PATIENCE, Protection
 from guests.fencing.timing import MARGIN
 from guests.qemu.places import Places
@@ -261,11 +264,29 @@ def test_a_protected_guest_does_not_start_unless_its_end_can_be_guaranteed(rack:
 def test_a_lab_needs_no_watchdog_and_starts_one_guard_at_a_time(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
     started, stand_in = [], FakeQemu([], False, rack.n1.hooks, [])
     rack.processes[os.getpid()] = stand_in
-    child = SimpleNamespace(pid=os.getpid())
-    monkeypatch.setattr("subprocess.Popen", lambda command, **_: started.append(command) or child)
+
+    def start(command: list[str], env: dict[str, str], **_: object) -> SimpleNamespace:
+        started.append(command)
+        monkeypatch.setenv("NOTIFY_SOCKET", env["NOTIFY_SOCKET"])
+        with closing(Notifier()) as notifier:
+            notifier.ready("guarding")
+        return SimpleNamespace(pid=os.getpid())
+
+    monkeypatch.setattr("subprocess.Popen", start)
     rack.n1.host.places, rack.n1.watchdog, rack.n1.daemon.path = Places(rack.n1.places.lab), "it has none", "socket"
     counts = []
     for stand_in.state in ("S", "S", ""):
         rack.n1.run(guarding.start_guard(rack.n1.host))
         counts.append(len(started))
     assert (counts, rack.n1.guard) == ([1, 1, 2], None)
+
+
+def test_a_lab_starts_no_protected_guest_before_its_guard_is_ready(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A guard that is still loading would let the guest outlive its patience."""
+    child = Mock(pid=os.getpid())
+    monkeypatch.setattr("subprocess.Popen", lambda *_, **__: child)
+    monkeypatch.setattr(guarding, "_START_TIMEOUT", 0.01)
+    rack.n1.host.places, rack.n1.daemon.path = Places(rack.n1.places.lab), "socket"
+    with pytest.raises(Failed, match="guard"):
+        rack.n1.run(guarding.start_guard(rack.n1.host))
+    child.kill.assert_called_once()
