@@ -45,7 +45,7 @@ mutants.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/mo
 mutants.minutes := 3
 
 fuzz.tests := tests/fuzz
-fuzz.then = $(PY) -m tests.fuzz --minutes 2
+fuzz.then = $(PY) -m tests.fuzz --minutes 2 --seed $(SEED)
 fuzz.code := transport quorum cfs clusterd/config clusterd/control clusterd/compat clusterd/state clusterd/mount/fuse
 fuzz.minutes := 3
 

@@ -1,4 +1,4 @@
-"""Fuzzes all decoders and cores: python -m tests.fuzz [--minutes M] [--properties] [TARGET ...]
+"""Fuzzes all decoders and cores: python -m tests.fuzz [--minutes M] [--seed S] [--properties] [TARGET ...]
 
 The targets share M minutes and run two at a time, each in its own process, guided by coverage (atheris). Imports take a
 few additional seconds. Each target starts with the inputs in tests/fuzz/corpus/TARGET. If it runs for ten seconds or
@@ -56,10 +56,10 @@ class Fuzzing:
     scratch: directory for temporary files.
     """
 
-    def __init__(self, place: Path, scratch: Path, seconds: int) -> None:
+    def __init__(self, place: Path, scratch: Path, seconds: int, seed: int) -> None:
         self.found = place / "found"
         self.found.mkdir(parents=True, exist_ok=True)
-        self._place, self._scratch, self._seconds = place, scratch, seconds
+        self._place, self._scratch, self._seconds, self._seed = place, scratch, seconds, seed
         self._known = set(self.found.iterdir())
         self.passed = True
 
@@ -87,7 +87,7 @@ class Fuzzing:
         for folder in (work, corpus):
             folder.mkdir(parents=True, exist_ok=True)
         found = f"{self.found}/{name}-"
-        process = worker.start(TARGETS[name], self._seconds, work, corpus, found, self._log_path(name))
+        process = worker.start(TARGETS[name], self._seconds, work, corpus, found, self._log_path(name), self._seed)
         return Running(name, process, time.monotonic() + self._seconds + GRACE)
 
     def _log_path(self, name: str) -> Path:
@@ -113,7 +113,7 @@ class Fuzzing:
     def run_at_random(self, names: list[str]) -> None:
         """Run the targets one after another in this process, with random inputs."""
         for name in names:
-            draw = random.Random()
+            draw = random.Random(self._seed or None)
             until, count = time.monotonic() + self._seconds, 0
             given = [file.read_bytes() for file in sorted((CORPUS / name).glob("*"))]
             while given or time.monotonic() < until:
@@ -144,6 +144,7 @@ def main(arguments: list[str], place: Path = ROOT / ".fuzz") -> int:
     parser.add_argument(
         "--properties", action="store_true", help="then run the property tests with 100 times as many examples"
     )
+    parser.add_argument("--seed", type=lambda text: int(text, 16), default=0, help="in hexadecimal (default: random)")
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=f"one of {', '.join(NAMES)} (default: all)")
     options = parser.parse_args(arguments)
     unknown = [name for name in options.targets if name not in NAMES]
@@ -157,7 +158,7 @@ def main(arguments: list[str], place: Path = ROOT / ".fuzz") -> int:
         print(f"atheris is not available ({reason}): using random inputs, not guided by coverage")
     print(f"{len(names)} targets, {seconds} s each", flush=True)
     with tempfile.TemporaryDirectory() as scratch:
-        run = Fuzzing(place, Path(scratch), seconds)
+        run = Fuzzing(place, Path(scratch), seconds, options.seed)
         (run.run_at_random if reason else run.run_with_coverage)(names)
     passed = run.passed
     if options.properties:

@@ -37,7 +37,7 @@ def load() -> str:
 
 
 def start(
-    target: Callable[[bytes], None], seconds: int, work: Path, corpus: Path, found: str, log: Path
+    target: Callable[[bytes], None], seconds: int, work: Path, corpus: Path, found: str, log: Path, seed: int
 ) -> multiprocessing.process.BaseProcess:
     """Start fuzzing `target`.
 
@@ -45,6 +45,7 @@ def start(
     corpus: directory of the first inputs; it is not changed.
     found:  prefix of the file names for inputs that break the target.
     log:    file for the output of libFuzzer.
+    seed:   the seed of libFuzzer; 0 lets it choose one.
     """
 
     def fuzz() -> None:
@@ -65,6 +66,7 @@ def start(
         options = [
             f"-max_total_time={seconds}",
             f"-max_len={LONGEST}",
+            f"-seed={seed % (1 << 32)}",
             "-len_control=20",
             f"-rss_limit_mb={MEMORY_MB}",
             f"-timeout={SLOW}",
