@@ -10,6 +10,7 @@ from tests.harness.waiting import wait_until
 pytestmark = [pytest.mark.full, needs_qemu]
 
 
+@pytest.mark.system
 def test_r240_guests_start_in_order_once_there_is_quorum(site: Site) -> None:
     last, second = site.add_guest(onboot=1), site.add_guest(onboot=1, startup="order=2")
     first, never = site.add_guest(onboot=1, startup="order=1,up=1"), site.add_guest()

@@ -16,7 +16,7 @@ from tests.harness.waiting import wait_until
 from tests.live.install.test_installed import CTL, PROGRAM, join_cluster, package, provide_program  # noqa: F401
 
 pytestmark = [
-    pytest.mark.full,
+    pytest.mark.system,
     needs_qemu,
     pytest.mark.timeout(300),
     pytest.mark.needs("root"),

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.full, needs_qemu]
 SECRET = b"a secret on the disk. " * 512 * 8
 
 
+@pytest.mark.system
 def test_r247_a_running_guest_moves_with_its_local_disks(site: Site) -> None:
     """Both disks arrive intact, the old ones are removed, and no count is missing."""
     content = os.urandom(2 << 20)

@@ -57,6 +57,7 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
     site.run("start", vmid)
 
 
+@pytest.mark.system
 def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site) -> None:
     """Its service is dead too, so only the guard acts. An ordinary guest runs on."""
     vmid, ordinary = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
@@ -112,6 +113,7 @@ def test_protection_is_refused_with_every_missing_condition(site: Site) -> None:
     assert site.run("status", vmid)["patience_s"] is None
 
 
+@pytest.mark.system
 def test_r176_only_changed_blocks_are_copied_also_after_a_restart(site: Site) -> None:
     content = os.urandom(4 << 20)
     vmid = site.start_guest(form="qcow2", more=content)

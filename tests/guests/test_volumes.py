@@ -15,7 +15,7 @@ from guests.qemu.volumes import Unavailable, Volumes
 from guests.service.copies import Copies, Copy
 from tests.guests.site import needs_qemu
 
-pytestmark = needs_qemu
+pytestmark = [pytest.mark.system, needs_qemu]
 STORAGES = Storages("zfspool: tank\n\tpool rpool/data\n", "n1")
 DISK = STORAGES.volume("local:100/a.qcow2")
 

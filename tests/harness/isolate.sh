@@ -20,6 +20,7 @@ setpriv --pdeathsig KILL unshare --net --mount --pid --ipc --fork --kill-child -
     mount -t tmpfs tmpfs /dev/shm
     mount -t tmpfs -o mode=700 tmpfs "$0"
     ip link set lo up
+    ip address add 127.0.0.2/8 dev lo # with 127.0.0.1 alone, getaddrinfo may assume that there is no IPv4
     trap : INT
     "$@"' "$labs" "$@" || {
     status=$?

@@ -12,7 +12,7 @@ from tests.harness.mounts import ON_MOUNTS
 from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places, append, reading_all, wait_for_file
 
-pytestmark = ON_MOUNTS
+pytestmark = [*ON_MOUNTS, pytest.mark.system]
 
 
 @pytest.mark.parametrize("end", ["close", "fsync"])

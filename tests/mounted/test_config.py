@@ -38,6 +38,7 @@ def bash(script: str, where: Path, out: Path) -> subprocess.CompletedProcess[str
     return subprocess.run(command, cwd=where, env=environment, capture_output=True, text=True, timeout=50, check=False)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("way", WAYS.values(), ids=WAYS.keys())
 def test_a_saved_version_becomes_active(way: str, nodes: Nodes, tmp_path: Path) -> None:
     """A new version becomes active on all nodes when it is saved in the tree, with any tool."""

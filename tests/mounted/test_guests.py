@@ -56,6 +56,7 @@ CASES = [
 ]  # fmt: skip
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.text)
 def test_a_guest_number_cannot_exist_twice(case: Case, nodes: Nodes) -> None:
     """A call that would create a second configuration with the same number fails with EEXIST and changes nothing."""

@@ -31,6 +31,7 @@ def test_a_program_on_a_disk(program: Program, tmp_path: Path) -> None:
     assert ended.returncode == 0, f"{program.name}:\n{ended.stdout}{ended.stderr}"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("program", cases(PROGRAMS))
 def test_a_program_on_the_mount(program: Program, mounts: Places, tmp_path: Path) -> None:
     """A program prints the same text and leaves the same files on a mount as on a disk."""

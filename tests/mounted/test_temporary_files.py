@@ -12,7 +12,7 @@ from clusterd.client import Client
 from tests.harness.mounts import ON_MOUNTS, Nodes
 from tests.mounted.concurrency import Places, run_on_all, wait_for_file
 
-pytestmark = ON_MOUNTS
+pytestmark = [*ON_MOUNTS, pytest.mark.system]
 
 PERL = """perl -MFcntl -e 'sysopen(F, "file.tmp.$$", O_WRONLY | O_CREAT | O_EXCL) or die; print F "new"; close F or die;
 rename("file.tmp.$$", "file") or die'"""

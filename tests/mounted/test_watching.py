@@ -8,12 +8,14 @@ import select
 import struct
 from pathlib import Path
 
+import pytest
+
 from clusterd.client import Client
 from tests.harness.mounts import ON_MOUNTS, Nodes
 from tests.harness.waiting import wait_until
 from tests.mounted.concurrency import Places, wait_for_file
 
-pytestmark = ON_MOUNTS
+pytestmark = [*ON_MOUNTS, pytest.mark.system]
 IN_CLOSE_WRITE, IN_MOVED_TO, IN_CREATE, IN_DELETE = 0x8, 0x80, 0x100, 0x200
 _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)

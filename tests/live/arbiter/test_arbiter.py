@@ -75,6 +75,7 @@ def writable(host: NamespaceHost) -> bool:
     return True
 
 
+@pytest.mark.system
 def test_r183_one_of_two_nodes_goes_on(site: ArbiterSite) -> None:
     """After `qdevice setup`, which ends with "Done" (206), either node can fail and the other stays writable. The
     first node does not continue with old files (V17)."""

@@ -73,6 +73,7 @@ def has_vote(cluster: dict[str, object]) -> bool:
     return [node["vote"] for node in nodes] == [True, True]
 
 
+@pytest.mark.system
 @pytest.mark.needs("root")
 @pytest.mark.needs("systemctl")
 def test_the_installed_service(tmp_path: Path) -> None:

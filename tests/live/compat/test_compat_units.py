@@ -71,6 +71,7 @@ def pids(host: NamespaceHost, *units: str) -> list[str]:
     return host.run("systemctl", "show", "--property=MainPID", "--value", *units).stdout.split()
 
 
+@pytest.mark.system
 def test_programs_work_with_the_rights_of_the_units(host: NamespaceHost) -> None:
     """corosync's tools reach clusterd, and `compat status` has no complaints."""
     assert "Quorate:          Yes" in host.run("corosync-quorumtool", "-s").stdout

@@ -70,6 +70,7 @@ def programs(three: list[NamespaceHost], request: pytest.FixtureRequest) -> list
     return made
 
 
+@pytest.mark.system
 def test_all_programs_receive_the_same_messages(programs: list[Program]) -> None:
     """Messages of three senders have one order. One of them is larger than libcpg's largest message."""
     for program in programs:

@@ -38,6 +38,7 @@ def leader(members: list[NamespaceHost]) -> NamespaceHost | None:
     return holders[0]
 
 
+@pytest.mark.system
 def test_another_node_leads_after_the_leader_has_died(tmp_path: Path) -> None:
     with hosts(tmp_path, ["n1", "n2", "n3"]) as members:
         create_cluster("prod", members)

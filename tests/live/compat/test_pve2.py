@@ -74,6 +74,7 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Program]:
         yield Program(path, hosts)
 
 
+@pytest.mark.system
 def test_all_requests_are_answered(program: Program) -> None:
     one = struct.pack("=I", 100) + b"lock\0"
     changes = (SET, field("kv/a") + b"1\0"), (SET, field("rrd/pve2.3-vm/100") + b"1:2\0"), (LOG, log_entry("text"))
@@ -128,6 +129,7 @@ def test_values_reach_other_nodes(program: Program) -> None:
     wait_until(lambda: program.ask(program.first, (GET, field("tasklist") + field("n2"))) == [(0, b"[]\0")])
 
 
+@pytest.mark.system
 @pytest.mark.needs("rrdcached")
 def test_metrics_are_stored_on_all_nodes(program: Program) -> None:
     """The files appear at the next regular update."""

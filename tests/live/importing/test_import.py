@@ -115,6 +115,7 @@ database.commit()
 """Creates the database that pmxcfs has. Argument: its version. Reads path -> content, or None for a directory."""
 
 
+@pytest.mark.system
 def test_a_cluster_of_corosync_moves_to_clusterd_and_back(members: list[NamespaceHost]) -> None:
     """Names, ids, addresses and votes stay the same. corosync gets its own file back, byte for byte."""
     before = members[0].run("cat", "/etc/corosync/corosync.conf").stdout

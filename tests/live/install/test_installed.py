@@ -178,6 +178,7 @@ def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path:
         assert "all certificates are already valid" in one.run(CTL, "updatecerts").stdout
 
 
+@pytest.mark.system
 def test_the_life_of_a_cluster_with_systemd(package: Path, tmp_path: Path) -> None:
     """Two hosts, booted by systemd, can do everything with the installed units, and recover from every kind of stop."""
     with hosts(tmp_path, ["hp1", "hp2"], networks=2) as (first, second):
@@ -231,6 +232,7 @@ print(screen)
 """Opens a terminal on hp2 through the web service of this host, as a browser does, and prints what it shows."""
 
 
+@pytest.mark.system
 def test_r172_a_terminal_on_another_node(package: Path, tmp_path: Path) -> None:
     """The accounts of the host decide, the session has no restrictions of the web service, and the use is recorded."""
     with hosts(tmp_path, ["hp1", "hp2"]) as (first, second):

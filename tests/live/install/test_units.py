@@ -126,6 +126,7 @@ def test_the_web_interface_works_without_rights_of_its_own(served: UnitHost) -> 
     assert f"{name} is this node, which cannot remove itself" in preview  # printed by `clusterctl`
 
 
+@pytest.mark.system
 def test_the_mount_and_the_socket_have_the_same_readers(served: UnitHost) -> None:
     """Whoever may not read a file through the local socket cannot read it through the mount either."""
     nobody_else = {"root": (True, True)} | dict.fromkeys(("www-data", "clusterd-web", "nobody"), (False, False))

@@ -106,6 +106,7 @@ def test_the_former_daemons_report_their_version(former: OtherVersion, cluster: 
     assert json.loads(clusterctl("--version", "--json").stdout)["version"] == __version__
 
 
+@pytest.mark.system
 def test_an_upgrade_node_by_node_and_back_loses_no_write(former: OtherVersion, cluster: Cluster) -> None:
     """Upgrading node by node, and downgrading the same way, costs neither quorum nor a write."""
     written: dict[str, bytes] = {}

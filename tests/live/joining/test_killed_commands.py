@@ -21,6 +21,7 @@ from tests.live.joining.test_killed_joins import is_cleaned_up, state_of
 pytestmark = [
     pytest.mark.full,
     pytest.mark.needs("root"),
+    pytest.mark.timeout(600),  # each test repeats its command once for every step
 ]
 
 

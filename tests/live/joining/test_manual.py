@@ -70,6 +70,7 @@ def edit_config(host: NamespaceHost, script: str) -> None:
     wait_until(lambda: f"version {version + 1} confirmed by all nodes" in host.run_line(f"cat {log}").stdout)
 
 
+@pytest.mark.system
 def test_create_a_cluster(five: list[NamespaceHost]) -> None:
     """`create` needs only a name. With two links, the one with the higher priority is used first."""
     hp1, _, _, _, hp5 = five
@@ -90,6 +91,7 @@ def test_create_a_cluster(five: list[NamespaceHost]) -> None:
     ]
 
 
+@pytest.mark.system
 def test_add_nodes(five: list[NamespaceHost]) -> None:
     """`add` on each new host needs the address of any member and the password, and then all four nodes are members."""
     hp1, hp2, hp3, hp4, _ = five

@@ -51,6 +51,7 @@ def test_repeated_commands_change_nothing(tmp_path: Path) -> None:
         run_twice(three, HOST["leave"])
 
 
+@pytest.mark.system
 def test_a_playbook_builds_a_cluster_and_then_changes_nothing(tmp_path: Path) -> None:
     """The playbook in docs/ansible.md can be run again at any time."""
     playbook = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/ansible.md").read_text(), re.DOTALL)[0]

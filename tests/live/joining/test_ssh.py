@@ -55,6 +55,7 @@ def reached(host: NamespaceHost, *words: str) -> str:
     return host.run(*BATCH, *words, "uname", "-n", check=False).stdout.strip()
 
 
+@pytest.mark.system
 def test_r178_root_can_log_in_on_every_node(pair: list[NamespaceHost]) -> None:
     """Both nodes reach each other under all names, and themselves. An administrator's key works on both."""
     for host in pair:

@@ -21,7 +21,7 @@ from tests.harness.processes import ROOT
 from tests.live.mount.toyfs import ENTRIES
 from transport.errors import Refused
 
-pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
+pytestmark = [pytest.mark.full, pytest.mark.needs("root"), pytest.mark.hardware("FUSE")]
 NOBODY = 65534
 READ_UNTIL_ALARM = """
 import os, signal, sys

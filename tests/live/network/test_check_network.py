@@ -67,6 +67,7 @@ def messages(answer: Any) -> str:
     return " ".join(finding["message"] for finding in answer["findings"])
 
 
+@pytest.mark.system
 def test_two_hosts_without_a_cluster_can_be_checked(hosts: list[str]) -> None:
     """Both links between two hosts are measured, and the listener reports the results and exits."""
     with run_listener(hosts[1]) as (code, listener):

@@ -73,6 +73,7 @@ def test_a_host_joins_from_behind_its_firewall(tmp_path: Path) -> None:
         wait_until(lambda: links(two) == {0: "up", 1: "up"})
 
 
+@pytest.mark.system
 def test_r131_nftables_follows_the_cluster(tmp_path: Path) -> None:
     """The ports in use are open to the members on each link, even after a reload of the rules, and are closed again."""
     with hosts(tmp_path, ["hp1", "hp2"], networks=2) as (one, two):
@@ -114,6 +115,7 @@ def test_r131_nftables_follows_the_cluster(tmp_path: Path) -> None:
         wait_until(lambda: not opened(one) and not opened(two))
 
 
+@pytest.mark.system
 @pytest.mark.needs("ufw")
 def test_r131_ufw_follows_the_cluster(tmp_path: Path) -> None:
     """With ufw, the rules are in the chains of iptables, which can still read them."""
@@ -136,6 +138,7 @@ def test_r131_ufw_follows_the_cluster(tmp_path: Path) -> None:
         assert not opened(one)
 
 
+@pytest.mark.system
 @pytest.mark.needs("firewalld")
 def test_r131_firewalld_follows_the_cluster(tmp_path: Path) -> None:
     """firewalld gets rich rules for its zones, also after it has discarded them in a reload."""

@@ -42,6 +42,7 @@ def test_a_node_with_a_wrong_key_stays_outside(three: Cluster) -> None:
     cluster.wait_complete()
 
 
+@pytest.mark.system
 def test_a_rotation_during_writes_loses_no_write(three: Cluster) -> None:
     """A key rotation neither interrupts writes nor changes the ring. A node that was off gets the new key later."""
     cluster = three

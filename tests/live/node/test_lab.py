@@ -212,6 +212,7 @@ def test_addresses_in_use_are_refused(tmp_path: Path):
     assert not Path(layout.path_of_lab(ctl.name) + ".lock").exists()
 
 
+@pytest.mark.system
 def test_the_demo_succeeds_and_cleans_up():
     """Every step of the demo succeeds, and nothing is left behind."""
     done = subprocess.run(

@@ -46,6 +46,7 @@ def lock_queue(cluster: Cluster, node: int) -> list[Any]:
     return [place["node"] for row in found for place in (row["holder"], *row["waiting"])]
 
 
+@pytest.mark.system
 def test_a_lock_passes_on_when_its_holder_ends(three: Cluster, tmp_path: Path) -> None:
     """If a command, its daemon or its node dies, the next command in the queue gets the lock."""
     first = LockedCommand(three, 1, tmp_path / "1")

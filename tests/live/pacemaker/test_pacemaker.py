@@ -63,6 +63,7 @@ def busy(hosts: Sequence[NamespaceHost]) -> Iterator[None]:
             writer.join()
 
 
+@pytest.mark.system
 def test_status_commands(cluster: Pacemaker) -> None:
     """The commands that administrators of Pacemaker use first show the whole cluster."""
     host = cluster.hosts[0]

@@ -53,6 +53,7 @@ def on_all_disks(cluster: Cluster, revision: int) -> bool:
     return bool(store["durable_revision"] >= revision and store["durable_on"] == list(NODES))
 
 
+@pytest.mark.system
 @pytest.mark.needs("root", "strace")
 def test_every_fsync_returns_before_its_acknowledgement_leaves(lab: Lab, tmp_path: Path) -> None:
     """Every write is on the required disks before its acknowledgement is sent."""

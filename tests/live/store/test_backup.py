@@ -29,6 +29,7 @@ def add(host: NamespaceHost, member: NamespaceHost) -> None:
     host.ctl("add", member.address(), "--token-file", "-", stdin=token)
 
 
+@pytest.mark.system
 def test_a_lost_cluster_is_restored_on_a_new_host(three: list[NamespaceHost], tmp_path: Path) -> None:
     """The new host has all files, secrets included, and other hosts join it. A node of the lost cluster stays out."""
     one, two, new = three

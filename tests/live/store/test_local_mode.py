@@ -28,6 +28,7 @@ def small_files(cluster: Cluster, node: int) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in cluster.state_dir(node).iterdir() if path.is_file()}
 
 
+@pytest.mark.system
 def test_a_node_can_be_repaired_in_local_mode(three: Cluster, tmp_path: Path):
     """In local mode, a node serves its tree without a network. When it rejoins, its own changes are quarantined."""
     second = subprocess.run(local_command(three, 3), cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)

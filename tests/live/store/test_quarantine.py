@@ -16,6 +16,7 @@ pytestmark = pytest.mark.full
 NOBODY = 65534
 
 
+@pytest.mark.system
 def test_quarantined_files_can_be_restored(lab: Callable[..., Cluster]) -> None:
     """The tree of a node that wrote alone is quarantined when it meets the majority, and each file can be restored."""
     cluster = lab(3)

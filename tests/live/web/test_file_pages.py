@@ -10,6 +10,7 @@ from tests.harness.pages import Pages
 pytestmark = pytest.mark.full
 
 
+@pytest.mark.system
 def test_two_people_edit_the_same_file(pages: Pages) -> None:
     """The editor announces the other change, and saving shows both versions."""
     with pages.cluster.client(2) as other:

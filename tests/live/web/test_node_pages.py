@@ -36,6 +36,7 @@ def log_in(browser: Browser, host: NamespaceHost) -> Page:
     return page
 
 
+@pytest.mark.system
 def test_r060_a_host_joins_after_two_clicks_and_a_paste(browser: Browser, two: list[NamespaceHost]) -> None:
     """The copied command runs unchanged on the new host. Then the page shows the node, which can be removed there."""
     one, new = two

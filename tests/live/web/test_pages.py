@@ -32,6 +32,7 @@ def bar(page: Page) -> Locator:
     return page.locator(".bar")
 
 
+@pytest.mark.system
 def test_a_link_from_the_console_logs_in(pages: Pages) -> None:
     status, answer, problem = pages.cluster.ctl(1, "web")
     assert status == 0, problem
@@ -76,6 +77,7 @@ def test_a_cut_between_other_nodes_is_shown_live(pages: Pages) -> None:
     expect(network.locator(".matrix .bad")).to_have_count(0)
 
 
+@pytest.mark.system
 def test_pages_show_lost_quorum_and_still_work(pages: Pages) -> None:
     """Everything stays readable, users can log in, and the pages show the return of quorum."""
     page = pages.open("/")

@@ -30,6 +30,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.system
 def test_prometheus_finds_and_monitors_all_nodes(lab: Callable[..., Cluster], tmp_path: Path):
     cluster = lab(2)
     nodes = {node: cluster.lab.addresses(node)[0] for node in (1, 2)}

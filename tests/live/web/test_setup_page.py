@@ -28,6 +28,7 @@ def served_fingerprint(host: NamespaceHost) -> str:
     return host.run_line(show).stdout.strip().partition("=")[2]
 
 
+@pytest.mark.system
 def test_r035_two_fresh_hosts_become_a_cluster(tmp_path: Path) -> None:
     """The chapters "Create via Web GUI" and "Join Node to Cluster via GUI", with forms only."""
     with hosts(tmp_path, ["hp1", "hp2"], networks=2) as (one, two):

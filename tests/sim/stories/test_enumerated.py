@@ -38,7 +38,6 @@ def test_a_message_lost_at_every_step_of_losing_a_node(story: Story) -> None:
     assert s.retry(last, 2).outcome == "acked"
 
 
-@pytest.mark.full
 def test_a_message_lost_at_every_step_of_a_merge(story: Story) -> None:
     """When two parts of a cluster merge and one receives the other's state, no acknowledged write is lost, whichever
     message gets lost."""
