@@ -11,7 +11,7 @@ AREAS := project transport quorum store daemon simulator mutants node joining ar
 
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
 project.then = for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
-project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml
+project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml conftest.py Makefile .ci
 project.minutes := 2
 
 transport.tests := tests/transport

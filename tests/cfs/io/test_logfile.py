@@ -51,6 +51,7 @@ def test_log_can_start_at_any_position(tmp_path: Path) -> None:
     assert open_again(tmp_path / "log") == made[2:]
 
 
+@pytest.mark.full
 def test_cut_at_every_byte_leaves_a_prefix(tmp_path: Path) -> None:
     """After a cut at any byte, the complete groups remain and the log can be appended to."""
     made = make_records(6)

@@ -57,6 +57,7 @@ def replaced(memory: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return root
 
 
+@pytest.mark.full
 def test_corrupt_replaces_loses_nothing(replaced: Path, memory: Path) -> None:
     """If the file `replaces` is corrupt, the replaced tree is still quarantined and listed (docs/promises.md, S5)."""
     raw = (generations.generation_path(replaced, 2) / "replaces").read_bytes()

@@ -230,11 +230,11 @@ def test_only_ordinary_files_are_read(backup: Backup, kind: Any) -> None:
 
 
 def test_a_member_of_negative_size_is_refused(backup: Backup) -> None:
-    """tarfile would read the members before it again and again."""
+    """tarfile would read the members before it again and again. With a security update, it stops there itself."""
     member = bytearray(tarfile.TarInfo("x").tobuf())
     member[124:136] = (-512).to_bytes(12, "big", signed=True)
     member[148:156] = b"%06o\0 " % (8 * 32 + sum(member[:148]) + sum(member[156:]))
-    with pytest.raises(Failed, match="x is not an ordinary file"):
+    with pytest.raises(Failed, match="the backup is damaged"):
         archive.unpack(tarfile.TarInfo("y").tobuf() + member + archive.pack(backup))
 
 

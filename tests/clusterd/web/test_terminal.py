@@ -40,7 +40,10 @@ class FakeTerminal:
         self._thread.start()
 
     def _serve(self) -> None:
-        connection, _ = self._listening.accept()
+        try:
+            connection, _ = self._listening.accept()
+        except OSError:  # closed before anybody has connected
+            return
         with connection, connection.makefile("rb") as lines:
             self.opening = json.loads(lines.readline())
             connection.sendall(self.prompt)
@@ -48,6 +51,8 @@ class FakeTerminal:
                 connection.sendall(line)
 
     def close(self) -> None:
+        self._listening.shutdown(socket.SHUT_RDWR)  # ends `accept`, which must not get the next socket with its number
+        self._thread.join()
         self._listening.close()
 
 

@@ -376,6 +376,7 @@ def test_unlisted_node_is_unknown() -> None:
     assert world.nodes[1].dropped.unknown_sender == 1
 
 
+@pytest.mark.full
 def test_late_responses_to_a_renewal_are_duplicates() -> None:
     """Late responses to a renewal on several links count as duplicates, not as unknown senders."""
     world = World(count=3, links=3)

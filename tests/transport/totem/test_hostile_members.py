@@ -265,6 +265,7 @@ def test_a_late_answer_of_the_disk_reserves_nothing() -> None:
     assert reserve.covers(BLOCK)
 
 
+@pytest.mark.full
 def test_endless_empty_pieces_are_dropped() -> None:
     """A message made of endless empty pieces is dropped like one that is too large."""
     unpacker = Unpacker()
