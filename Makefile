@@ -16,6 +16,7 @@ BY_FILE := --numprocesses 2 --dist loadfile --no-loadscope-reorder
 BY_TEST := --numprocesses 2 --dist worksteal
 ISOLATED := PIP_NO_INDEX=1 PIP_FIND_LINKS=build/wheels tests/harness/isolate.sh
 FULL_SEED := $(or $(SEED),$(shell od -An -N4 -tx4 /dev/urandom | tr -d ' '))
+export PATH := $(PATH):/usr/sbin:/sbin
 MAKEFLAGS += --no-print-directory
 # Without bytecode, every process of the tests would compile the sources again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -105,6 +106,7 @@ test-system: linux
 
 test-full: linux
 	$(if $(filter-out $(AREAS),$(AREA)),$(error no such area: $(filter-out $(AREAS),$(AREA)); there are $(AREAS)))
+	$(if $(IS_ROOT),@requirements/debian.sh --check)
 	@echo "to repeat this run: make test-full SEED=$(FULL_SEED)$(if $(AREA), AREA='$(AREA)')"
 	@$(MAKE) --keep-going --jobs=1 SEED=$(FULL_SEED) $(addprefix area-,$(or $(AREA),$(AREAS)))
 

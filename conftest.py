@@ -18,8 +18,10 @@ settings.register_profile("long", settings.get_profile("seeded"), max_examples=1
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.option.hypothesis_seed = config.option.seed
-    settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "steady" if config.option.seed is None else "seeded"))
+    if config.option.seed is not None:
+        config.option.hypothesis_seed = config.option.seed
+    profile = "steady" if config.option.hypothesis_seed is None else "seeded"
+    settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", profile))
     os.environ["MPLCONFIGDIR"] = str(config.rootpath / "build/matplotlib")  # instead of the home directory
     _let_children_receive_signals()
     if not hasattr(config, "workerinput"):  # the process that reports, not a worker

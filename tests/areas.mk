@@ -1,4 +1,4 @@
-# The areas of `make test-full`. Every test is in exactly one (tests/test_tiers.py checks that).
+# The areas of `make test-full`. Every test is in exactly one (tests/harness/test_tiers.py checks that).
 #
 # NAME.tests    the paths for pytest
 # NAME.then     further commands
@@ -10,7 +10,7 @@ AREAS := project transport quorum store daemon simulator mutants node joining ar
 	install compat importing torture fuzz stories device bench pacemaker compiled packages vm
 
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
-project.then = for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
+project.then = $(MAKE) check && for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
 project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml conftest.py Makefile .ci
 project.minutes := 2
 
@@ -50,7 +50,7 @@ fuzz.code := transport quorum cfs clusterd/config clusterd/control clusterd/comp
 fuzz.minutes := 3
 
 node.tests := tests/live/node
-node.code := clusterd/daemon clusterd/node clusterd/reconfig clusterd/handlers clusterd/control clusterd/cli clusterd/lab
+node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/handlers clusterd/control clusterd/cli clusterd/lab
 node.minutes := 6
 
 network.tests := tests/live/network
@@ -129,9 +129,10 @@ areas:
 IS_ROOT := $(filter 0,$(shell id -u))
 area_pytest = $(if $(IS_ROOT),$(if $($*.online),,$(ISOLATED))) $(PYTEST) $(if $(IS_ROOT),--no-skips) --seed $(SEED) $($*.tests)
 
+# Some tests run after the others, and alone. pytest exits with 5 if all of them lack their hardware.
 area-fuzz: venv-fuzz
 $(addprefix area-,$(AREAS)): area-%: build/wheels/stamp
 	@echo "== $*: about $($*.minutes) minutes"
 	@$(if $($*.tests),$(area_pytest) $(BY_FILE) -m "not alone")
-	@$(if $($*.tests),$(if $(shell grep -rl --include='test_*.py' 'mark\.alone' $($*.tests)),$(area_pytest) -m alone))
+	@$(if $($*.tests),$(if $(shell grep -rl --include='test_*.py' 'mark\.alone' $($*.tests)),$(area_pytest) -m alone || [ $$? = 5 ]))
 	@$($*.then)

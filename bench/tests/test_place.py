@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import socket
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,10 +13,9 @@ import pytest
 
 from bench import place as places
 from bench.place import Loopback, Place, Trouble, Wired
-from tests.harness.networks import left_behind
+from tests.harness.networks import enter_namespace, left_behind
 
 PORT = 999
-LIBC = ctypes.CDLL(None, use_errno=True)
 needs_root = pytest.mark.needs("root")
 SEND = "import socket, sys; s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.setsockopt(17, 103, 1400)"
 SEND += "; s.sendto(bytes(int(sys.argv[2])), (sys.argv[1], 999))"
@@ -32,17 +29,7 @@ def place() -> Iterator[Place]:
 
 def arrives(place: Place, link: int, size: int) -> bool:
     """Return True if a datagram, or several segments of one send call, arrive from node 1 at node 2."""
-    found: list[socket.socket] = []
-
-    def bind() -> None:  # a socket belongs to the network in which its thread created it
-        with Path(f"/run/netns/{place.command(2)[3]}").open() as space:
-            assert LIBC.setns(space.fileno(), 0) == 0
-        found.append(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
-
-    thread = threading.Thread(target=bind)
-    thread.start()
-    thread.join()
-    with found[0] as there:
+    with enter_namespace(place.command(2)[3]), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as there:
         there.bind((place.address(link, 2), PORT))
         there.settimeout(0.3)
         command = [*place.command(1), sys.executable, "-c", SEND, place.address(link, 2), str(size)]

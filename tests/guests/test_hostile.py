@@ -28,7 +28,6 @@ def test_the_report_of_a_full_node_fits_into_a_status_value() -> None:
 
 
 @pytest.mark.full
-@pytest.mark.full
 @needs_qemu
 async def test_invalid_messages_are_dropped_or_refused(site: Site) -> None:
     async with AsyncClient(site.cluster.lab.socket(3)) as cluster, open_exchange(cluster) as exchange:

@@ -13,7 +13,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
@@ -43,6 +43,14 @@ def namespaces(count: int) -> Iterator[list[str]]:
     finally:
         for name in names:
             _delete(name)
+
+
+def connect(spaces: Sequence[str], interface: str, addresses: Sequence[str], mtu: int = MTU) -> None:
+    """Connect two namespaces with a cable. Each end has this interface name, and an address with its prefix length."""
+    end = [interface, "mtu", str(mtu), "netns"]
+    ip("link", "add", *end, spaces[0], "type", "veth", "peer", "name", *end, spaces[1])
+    for space, own in zip(spaces, addresses, strict=True):
+        _ip(space, [f"addr add {own} dev {interface}{' nodad' if ':' in own else ''}", f"link set {interface} up"])
 
 
 @contextmanager

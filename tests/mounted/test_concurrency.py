@@ -235,6 +235,8 @@ def test_a_renamed_directory_keeps_its_users(places: Places) -> None:
     assert not (second / "old").exists()
 
 
+@pytest.mark.needs("root")
+@pytest.mark.hardware("FUSE")
 @pytest.mark.full
 def test_writes_follow_a_renamed_file(mounts: Places) -> None:
     """If another node renames a file that is being written, no second file with the old name appears."""

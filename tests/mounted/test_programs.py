@@ -31,6 +31,8 @@ def test_a_program_on_a_disk(program: Program, tmp_path: Path) -> None:
     assert ended.returncode == 0, f"{program.name}:\n{ended.stdout}{ended.stderr}"
 
 
+@pytest.mark.needs("root")
+@pytest.mark.hardware("FUSE")
 @pytest.mark.system
 @pytest.mark.parametrize("program", cases(PROGRAMS))
 def test_a_program_on_the_mount(program: Program, mounts: Places, tmp_path: Path) -> None:
@@ -42,6 +44,8 @@ def test_a_program_on_the_mount(program: Program, mounts: Places, tmp_path: Path
     check_files(program, mounts, contents(tmp_path / "disk"))
 
 
+@pytest.mark.needs("root")
+@pytest.mark.hardware("FUSE")
 @pytest.mark.parametrize("program", cases(REFUSED))
 def test_a_refused_program_leaves_no_partial_files(program: RefusedProgram, mounts: Places, tmp_path: Path) -> None:
     """A program that the mount refuses fails with the reason and leaves no incomplete files."""

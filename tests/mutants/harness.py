@@ -233,7 +233,7 @@ def _test(mutant: Mutant, name: str) -> tuple[str, str]:
     import pytest
 
     with redirect_stdout(io.StringIO()) as said:
-        code = pytest.main(["-q", "-p", "no:cacheprovider", "-p", "no:xdist", "--no-header", f"{ROOT}/tests/{name}"])
+        code = pytest.main(["-m", "not alone", "-p", "no:cacheprovider", "-p", "no:xdist", f"{ROOT}/tests/{name}"])
     if code == pytest.ExitCode.OK:
         return "", ""
     if code != pytest.ExitCode.TESTS_FAILED:

@@ -11,7 +11,7 @@ import pytest
 
 from clusterd.client import AsyncClient, Client, Conflict, NoQuorum, NotFound, Timeout
 from tests.clusterd.conftest import ServedNode
-from tests.harness.waiting import wait_until
+from tests.harness.waiting import wait_until, wait_until_async
 
 
 def test_it_is_held_in_the_block_and_free_after_it(node: ServedNode):
@@ -102,8 +102,11 @@ async def test_async_lease_is_held_refused_lost_and_released(node: ServedNode):
                 await asyncio.sleep(60)
 
         holding = asyncio.create_task(hold())
-        while not (await client.leases())["leases"]:
-            await asyncio.sleep(0.001)
+
+        async def leases() -> object:
+            return (await client.leases())["leases"]
+
+        await wait_until_async(leases)
         holding.cancel()
         with pytest.raises(asyncio.CancelledError):
             await holding

@@ -19,6 +19,7 @@ from quorum.device.frames import FrameSplitter
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote
 from quorum.device.wire import KINDS, Kind, Message, decode, encode
 from tests.harness import corosync_peers
+from tests.harness.processes import DIE_WITH_US
 from tests.harness.waiting import wait_until
 from tests.quorum.device.desk import Desk, Node
 from transport.ids import NodeId
@@ -38,7 +39,9 @@ def port() -> Iterator[int]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     command = ["corosync-qnetd", "-f", "-4", "-s", "off", "-l", "127.0.0.1", "-p", str(port)]
-    process = subprocess.Popen(["unshare", "--mount", "sh", "-c", _OWN_RUN, *command], stderr=subprocess.DEVNULL)
+    process = subprocess.Popen(
+        [*DIE_WITH_US, "unshare", "--mount", "sh", "-c", _OWN_RUN, *command], stderr=subprocess.DEVNULL
+    )
     try:
         wait_until(lambda: _answers(port))
         yield port

@@ -19,7 +19,7 @@ from tests.live.compat.test_cpg import Program
 pytestmark = [
     pytest.mark.full,
     pytest.mark.timeout(200),
-    pytest.mark.needs("libqb"),
+    pytest.mark.needs("root", "libqb"),
 ]
 _CLIENT = """
 import os, select, sys, time

@@ -17,7 +17,7 @@ from tests.harness.hosts import NamespaceHost
 pytestmark = [
     pytest.mark.full,
     pytest.mark.timeout(300),
-    pytest.mark.needs("libcpg"),
+    pytest.mark.needs("root", "libcpg"),
 ]
 LEAVE, NODEDOWN, NODEUP, PROCDOWN = 2, 3, 4, 5
 LARGE = 3_000_000

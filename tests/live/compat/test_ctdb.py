@@ -14,7 +14,7 @@ from tests.harness.waiting import wait_until
 pytestmark = [
     pytest.mark.full,
     pytest.mark.timeout(200),
-    pytest.mark.needs("ctdbd"),
+    pytest.mark.needs("root", "ctdbd"),
 ]
 CONFIG = """
 [logging]

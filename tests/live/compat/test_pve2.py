@@ -38,7 +38,7 @@ from tests.harness.waiting import wait_until
 pytestmark = [
     pytest.mark.full,
     pytest.mark.timeout(200),
-    pytest.mark.needs("gcc", "/usr/include/qb/qbipcc.h"),
+    pytest.mark.needs("root", "gcc", "/usr/include/qb/qbipcc.h"),
 ]
 Request = tuple[int, bytes]
 Answer = tuple[int, bytes]

@@ -12,6 +12,7 @@ import pytest
 
 from clusterd.compat.pve2 import rrd_files
 from clusterd.compat.pve2.rrd_files import VERSION_8, VERSION_9, Layout, RrdFiles
+from tests.harness.processes import DIE_WITH_US
 from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.needs("rrdcached")]
@@ -26,7 +27,7 @@ def rrdcached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]
     monkeypatch.setattr(rrd_files, "DIRECTORY", files)
     monkeypatch.setattr(rrd_files, "SOCKET", path)
     process = subprocess.Popen(
-        ["rrdcached", "-g", "-B", "-b", str(files), "-l", f"unix:{path}", "-p", str(tmp_path / "pid")]
+        [*DIE_WITH_US, "rrdcached", "-g", "-B", "-b", str(files), "-l", f"unix:{path}", "-p", str(tmp_path / "pid")]
     )
     wait_until(path.exists)
     yield path

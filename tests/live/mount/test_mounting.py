@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from clusterd.mount import mounting
-from tests.harness.processes import ROOT
+from tests.harness.processes import DIE_WITH_US, ROOT
 from tests.live.mount.toyfs import ENTRIES
 from transport.errors import Refused
 
@@ -50,7 +50,7 @@ class ToyProcess:
 
     def __init__(self, path: Path, loop: str = "uvloop", uid: int = 0, command: Sequence[str] = ()) -> None:
         self.path = path
-        command = [*command, sys.executable, "-m", "tests.live.mount.toyfs", str(path), loop, str(uid)]
+        command = [*DIE_WITH_US, *command, sys.executable, "-m", "tests.live.mount.toyfs", str(path), loop, str(uid)]
         self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         assert self.process.stdout is not None
         if not self.process.stdout.readline():

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from tests.harness.cluster import Cluster, clusterctl
-from tests.harness.networks import ip, namespaces, run_inside
+from tests.harness.networks import connect, namespaces, run_inside
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 from tests.harness.wired_cluster import start_wired_cluster
@@ -30,11 +30,7 @@ def hosts() -> Iterator[list[str]]:
     """Yield two hosts without a daemon, connected by two links: host i has 10.78.K.i on ethK."""
     with namespaces(2) as names:
         for link in (0, 1):
-            ends = ["type", "veth", "peer", "name", f"eth{link}", "netns", names[1]]
-            ip("link", "add", f"eth{link}", "netns", names[0], *ends)
-            for number, name in enumerate(names, 1):
-                ip("-n", name, "addr", "add", f"10.78.{link}.{number}/24", "dev", f"eth{link}")
-                ip("-n", name, "link", "set", f"eth{link}", "up")
+            connect(names, f"eth{link}", [f"10.78.{link}.1/24", f"10.78.{link}.2/24"])
         yield names
 
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.harness.networks import ip, namespaces, run_inside
+from tests.harness.networks import connect, ip, namespaces, run_inside
 
 pytestmark = [
     pytest.mark.full,
@@ -18,10 +18,7 @@ _SCRIPT = "from clusterd.host.duplicate_addresses import find_duplicates as f; p
 def test_another_machine_with_the_same_address_is_found() -> None:
     """The answer of another interface of the same host does not count."""
     with namespaces(2) as (here, there):
-        ip("-n", here, "link", "add", "eth0", "type", "veth", "peer", "name", "eth0", "netns", there)
-        for name, address in ((here, "10.9.0.1/24"), (there, "10.9.0.2/24")):
-            ip("-n", name, "addr", "add", address, "dev", "eth0")
-            ip("-n", name, "link", "set", "eth0", "up")
+        connect([here, there], "eth0", ["10.9.0.1/24", "10.9.0.2/24"])
         assert run_inside(here, sys.executable, "-c", _SCRIPT).stdout == "{}\n"
         ip("-n", there, "addr", "add", "10.9.0.1/24", "dev", "eth0")
         hardware = run_inside(there, "cat", "/sys/class/net/eth0/address").stdout.strip()

@@ -18,7 +18,7 @@ import pytest
 from clusterd.config.version import with_version
 from clusterd.lab import actions, layout
 from tests.harness.cluster import Cluster
-from tests.harness.networks import clusterctl_inside, enter_namespace, ip, namespaces, run_inside
+from tests.harness.networks import clusterctl_inside, connect, enter_namespace, namespaces, run_inside
 from tests.harness.waiting import wait_until
 from transport.io.udp import Datagram, UdpSockets
 from transport.link.status import SINGLE
@@ -79,10 +79,7 @@ def set_offload(interface: str, command: int, on: bool) -> None:
 def test_datagrams_arrive_past_the_firewall_of_the_receiver_unless_merged() -> None:
     """The kernel merges single datagrams before its firewall sees them. `set_merging` stops that."""
     with namespaces(2) as spaces:
-        ip("link", "add", "v", "netns", spaces[0], "type", "veth", "peer", "name", "v", "netns", spaces[1])
-        for space, address in zip(spaces, ("10.77.0.1/24", "10.77.0.2/24"), strict=True):
-            ip("-n", space, "addr", "add", address, "dev", "v")
-            ip("-n", space, "link", "set", "v", "up")
+        connect(spaces, "v", ["10.77.0.1/24", "10.77.0.2/24"])
         loop = asyncio.new_event_loop()
         received: list[Datagram] = []
         with enter_namespace(spaces[0]):

@@ -3,42 +3,34 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing
 
 import pytest
 import uvloop
 
-from tests.harness.networks import enter_namespace, ip
+from tests.harness.networks import connect, enter_namespace, ip, namespaces
+from tests.harness.waiting import wait_until
 from tests.transport.io.test_links_over_udp import HEAD, Host, clock
 from transport.io.udp import Datagram
 from transport.link.status import PathRow
 
 pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
-PATIENCE = 20.0  # seconds to wait for things that normally take one or two
 DATA = b"\x09"  # not a link message, so it counts as ring data
 
 
 class Wire:
     """Nodes 1 and 2 in separate namespaces, connected by a veth pair with an MTU of 9000. Data flows from 1 to 2."""
 
-    def __init__(self, addresses: tuple[str, str], bits: int) -> None:
-        self.names = [f"clusterd-mtu-{os.getpid()}-{n}" for n in (1, 2)]
+    def __init__(self, names: list[str], addresses: tuple[str, str], bits: int) -> None:
+        self.names = names
         self.addresses, self.bits = addresses, bits
         self.received: list[tuple[float, int]] = []
         self.hosts: list[Host] = []
         self.loop = uvloop.new_event_loop()
 
     def build(self) -> None:
-        for name in self.names:
-            ip("netns", "add", name)
-        veth = ["type", "veth", "peer", "name", "v", "netns", self.names[1], "mtu", "9000"]
-        ip("link", "add", "v", "netns", self.names[0], "mtu", "9000", *veth)
-        for name, address in zip(self.names, self.addresses, strict=True):
-            self.assign(name, address)
-            ip("-n", name, "link", "set", "v", "up")
+        connect(self.names, "v", [f"{address}/{self.bits}" for address in self.addresses], mtu=9000)
         where = {(n, 0): (self.addresses[n - 1], 5405) for n in (1, 2)}
         for n, name in enumerate(self.names, 1):
             with enter_namespace(name):
@@ -74,10 +66,7 @@ class Wire:
 
     def send_until(self, condition: Callable[[], bool]) -> None:
         """Send data until the condition holds."""
-        end = clock() + PATIENCE
-        while not condition():
-            assert clock() < end, f"not within {PATIENCE:g} s; path MTU {self.found}, {self.row}"
-            self.send_data(0.05)
+        wait_until(lambda: condition() or self.send_data(0.05), timeout=20)
 
     @property
     def row(self) -> PathRow:
@@ -91,19 +80,14 @@ class Wire:
         for host in self.hosts:
             host.close()
         self.loop.close()
-        for name in self.names:
-            with suppress(subprocess.CalledProcessError):
-                ip("netns", "del", name)
 
 
 @pytest.fixture(params=["IPv4", "IPv6"])
 def wire(request: pytest.FixtureRequest) -> Iterator[Wire]:
-    made = Wire(("10.77.0.1", "10.77.0.2"), 24) if request.param == "IPv4" else Wire(("fd77::1", "fd77::2"), 64)
-    try:
+    addresses, bits = (("10.77.0.1", "10.77.0.2"), 24) if request.param == "IPv4" else (("fd77::1", "fd77::2"), 64)
+    with namespaces(2) as names, closing(Wire(names, addresses, bits)) as made:
         made.build()
         yield made
-    finally:
-        made.close()
 
 
 def test_a_path_recovers_when_its_mtu_shrinks(wire: Wire) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster import Cluster, labs
-from tests.harness.processes import ROOT
+from tests.harness.processes import DIE_WITH_US, ROOT
 from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(120)]
@@ -33,7 +33,7 @@ class Node:
         unit = (ROOT / "systemd/clusterd-web.service").read_text()
         environment = {**os.environ, **dict(re.findall(r"^Environment=(\w+)=(.*)", unit, re.MULTILINE))}
         self.process = subprocess.Popen(
-            [*command, "--port", "0"], cwd=ROOT, env=environment, stderr=subprocess.PIPE, text=True
+            [*DIE_WITH_US, *command, "--port", "0"], cwd=ROOT, env=environment, stderr=subprocess.PIPE, text=True
         )
         assert self.process.stderr is not None
         self._port = int(re.findall(r"port (\d+)", self.process.stderr.readline())[0])

@@ -20,7 +20,7 @@ import pytest
 
 from clusterd.web.app import HERE
 from tests.harness.cluster import Cluster
-from tests.harness.processes import ROOT
+from tests.harness.processes import DIE_WITH_US, ROOT
 from tests.harness.waiting import wait_until
 
 pytestmark = [
@@ -107,7 +107,7 @@ def panel_queries() -> list[str]:
 
 @contextmanager
 def running(*command: str) -> Iterator[None]:
-    process = subprocess.Popen(command, cwd=ROOT)
+    process = subprocess.Popen([*DIE_WITH_US, *command], cwd=ROOT)
     try:
         yield
     finally:

@@ -16,7 +16,7 @@ class Bell:
         self.alarm = Alarm(asyncio.get_running_loop(), lambda: self.rang.append(clock()))
 
     async def wait(self) -> None:
-        await wait_until_async(lambda: self.rang)
+        await wait_until_async(lambda: self.rang, timeout=5)
 
 
 async def test_fires_once_and_never_early() -> None:

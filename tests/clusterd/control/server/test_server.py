@@ -274,7 +274,7 @@ def test_requests_are_cancelled_when_their_client_disconnects(node: ServedNode):
     raw.send(request(1, "reload"))
     wait_until(lambda: node.backend.calls != [])
     raw.sock.close()
-    wait_until(lambda: node.run_in_loop(lambda: len(node.server._connections)) == 0)
+    wait_until(lambda: node.run_in_loop(lambda: not node.server._connections), timeout=5)  # before it times out
 
 
 def test_requests_beyond_the_limit_wait(serve: Callable[..., ServedNode]):
@@ -413,7 +413,7 @@ def test_a_client_that_does_not_read_is_disconnected(serve: Callable[..., Served
     with Client(served.path) as client:
         client.put("large", bytes(1 << 20))
     raw.send(request(1, "fs_cat", path="large"))
-    wait_until(lambda: served.server.stats.slow == 1)
+    wait_until(lambda: served.server.stats.slow == 1, timeout=5)  # before the default stall_timeout
 
 
 def test_a_client_without_a_hello_is_disconnected(serve: Callable[..., ServedNode]):
