@@ -14,15 +14,20 @@ PYTEST := $(PY) -m pytest
 # Tests with real processes share them within a file, so each file stays on one worker.
 BY_FILE := --numprocesses 2 --dist loadfile --no-loadscope-reorder
 BY_TEST := --numprocesses 2 --dist worksteal
-ISOLATED := PIP_NO_INDEX=1 PIP_FIND_LINKS=build/wheels tests/harness/isolate.sh
+CHILD := setpriv --pdeathsig TERM
+ISOLATED := $(CHILD) env PIP_NO_INDEX=1 PIP_FIND_LINKS=build/wheels tests/harness/isolate.sh
 FULL_SEED := $(or $(SEED),$(shell od -An -N4 -tx4 /dev/urandom | tr -d ' '))
 export PATH := $(PATH):/usr/sbin:/sbin
+# Ends a recipe that root may run in a user's checkout: what root has created there goes to that user.
+GIVE_BACK = status=$$?; [ -O . ] || [ -z "$(IS_ROOT)" ] || find . -xdev -user root -exec chown -h --reference=. {} +; \
+	exit $$status
+IS_ROOT := $(filter 0,$(shell id -u))
 MAKEFLAGS += --no-print-directory
 # Without bytecode, every process of the tests would compile the sources again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo install install-qnetd uninstall uninstall-qnetd docs check test test-deps test-system test-full \
-	coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture lock clean linux venv venv-dev venv-docs venv-fuzz
+	system-tier coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture lock clean linux venv venv-dev venv-docs venv-fuzz
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
@@ -34,7 +39,7 @@ help:
 	@echo "make test         run the checks and the fast tests, as any user, in under five minutes"
 	@echo "make test-deps    install the Debian packages that the next two need, as root, without starting services"
 	@echo "make test-system  run every feature once for real, as root, in namespaces of its own, in under ten minutes"
-	@echo "make test-full    run everything, as root, for hours (AREA= SEED=; make areas lists the areas)"
+	@echo "make test-full    run everything, as root, for hours (AREA= SEED=HEX; make areas lists the areas)"
 	@echo "make coverage     measure the branch coverage of the fast tests"
 	@echo "make sim          simulate whole clusters under faults in virtual time (RUNS=200 NODES= SEED= PLAN= TRACE= COMPILED=1)"
 	@echo "make speed        measure the simulator's speed, interpreted and compiled"
@@ -96,19 +101,22 @@ check: venv-dev
 test: check
 	@$(PYTEST) $(BY_TEST) --no-skips
 
-test-deps: build/wheels/stamp
+test-deps: linux
 	@requirements/debian.sh
 
 test-system: linux
 	@requirements/debian.sh --check
-	@$(MAKE) build/wheels/stamp
+	@$(CHILD) $(MAKE) system-tier; $(GIVE_BACK)
+
+system-tier: build/wheels/stamp
 	@$(ISOLATED) $(PYTEST) $(BY_FILE) --no-skips -m system
 
 test-full: linux
 	$(if $(filter-out $(AREAS),$(AREA)),$(error no such area: $(filter-out $(AREAS),$(AREA)); there are $(AREAS)))
+	@echo '$(FULL_SEED)' | grep -qxE '[0-9a-fA-F]+' || { echo "SEED must be a hexadecimal number" >&2; exit 1; }
 	$(if $(IS_ROOT),@requirements/debian.sh --check)
 	@echo "to repeat this run: make test-full SEED=$(FULL_SEED)$(if $(AREA), AREA='$(AREA)')"
-	@$(MAKE) --keep-going --jobs=1 SEED=$(FULL_SEED) $(addprefix area-,$(or $(AREA),$(AREAS)))
+	@$(CHILD) $(MAKE) --keep-going --jobs=1 SEED=$(FULL_SEED) $(addprefix area-,$(or $(AREA),$(AREAS))); $(GIVE_BACK)
 
 include tests/areas.mk
 
@@ -118,14 +126,16 @@ build/wheels/stamp: requirements/base.lock | venv-dev
 		--python-version "$$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')"
 	@touch $@
 
+PERCENTAGES := import json, sys; totals = json.load(sys.stdin)["totals"]; \
+	print("{percent_branches_covered:3.0f} % of branches {percent_statements_covered:4.0f} % of lines".format(**totals))
 coverage: venv-dev
 	@$(PY) -m coverage erase
 	-@$(PY) -m coverage run -m pytest $(BY_TEST) --tb=no
 	@$(PY) -m coverage combine --quiet
 	@$(PY) -m coverage html --quiet --directory build/coverage/html
-	@for package in transport quorum cfs clusterd guests guests/service guests/fencing; do \
-		printf '%-16s %3s %%\n' $$package "$$($(PY) -m coverage report --format=total --include="$$package/*")"; done
-	@echo "lines and branches that the fast tier executes; details: build/coverage/html/index.html"
+	@for package in transport quorum cfs clusterd guests guests/service guests/fencing; do printf '%-15s' $$package; \
+		$(PY) -m coverage json --quiet -o - --include="$$package/*" | $(PY) -c '$(PERCENTAGES)'; done
+	@echo "details: build/coverage/html/index.html"
 
 sim: venv-dev
 	@$(PY) -m tests.sim $(if $(PLAN),--plan $(PLAN)) $(if $(RUNS),--runs $(RUNS)) $(if $(NODES),--nodes $(NODES)) $(if $(SEED),--seed $(SEED)) $(if $(TRACE),--trace $(TRACE)) $(if $(COMPILED),--compiled)

@@ -12,7 +12,7 @@ AREAS := project transport quorum store daemon simulator mutants node joining ar
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
 project.then = $(MAKE) check && for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
 project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml conftest.py Makefile .ci
-project.minutes := 2
+project.minutes := 3
 
 transport.tests := tests/transport
 transport.code := transport
@@ -28,16 +28,16 @@ store.minutes := 4
 
 daemon.tests := tests/clusterd
 daemon.code := clusterd
-daemon.minutes := 3
+daemon.minutes := 4
 
 simulator.tests := tests/sim
 simulator.then = $(PY) -m tests.sim.sweep --known --first $(SEED)000 --count 200 --nice 0 --file "$$(mktemp)"
 simulator.code := transport quorum cfs clusterd/node clusterd/reconfig
-simulator.minutes := 8
+simulator.minutes := 5
 
 stories.then = $(PY) -m tests.sim.stories.play --exhaustive --seed $(SEED)
 stories.code := transport quorum cfs clusterd/node clusterd/reconfig tests/sim/stories
-stories.minutes := 15
+stories.minutes := 10
 
 mutants.tests := tests/mutants
 mutants.then = $(PY) -m tests.mutants --known
@@ -51,15 +51,15 @@ fuzz.minutes := 3
 
 node.tests := tests/live/node
 node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/handlers clusterd/control clusterd/cli clusterd/lab
-node.minutes := 6
+node.minutes := 4
 
 network.tests := tests/live/network
 network.code := transport/io transport/link transport/probe clusterd/netcheck clusterd/firewall clusterd/host
-network.minutes := 3
+network.minutes := 2
 
 joining.tests := tests/live/joining
 joining.code := clusterd/setup clusterd/admission clusterd/pvecm clusterd/cli/cluster
-joining.minutes := 20
+joining.minutes := 10
 
 device.tests := tests/quorum/device
 device.code := quorum/device
@@ -67,39 +67,39 @@ device.minutes := 20
 
 arbiter.tests := tests/live/arbiter
 arbiter.code := quorum/device clusterd/qnetd
-arbiter.minutes := 30
+arbiter.minutes := 10
 
 mount.tests := tests/mounted tests/live/mount
 mount.code := clusterd/mount cfs/tree
-mount.minutes := 5
+mount.minutes := 3
 
 guests.tests := tests/guests
 guests.code := guests
-guests.minutes := 5
+guests.minutes := 7
 
 web.tests := tests/live/web
 web.code := clusterd/web clusterd/terminal clusterd/cli/web
-web.minutes := 4
+web.minutes := 5
 
 install.tests := tests/live/install
 install.code := systemd requirements clusterd/setup/processes clusterd/state cfs/io
-install.minutes := 5
+install.minutes := 4
 
 compat.tests := tests/live/compat
 compat.code := clusterd/compat
-compat.minutes := 5
+compat.minutes := 3
 
 importing.tests := tests/live/importing
 importing.code := clusterd/setup/migration
-importing.minutes := 20
+importing.minutes := 16
 
 pacemaker.tests := tests/live/pacemaker
 pacemaker.code := clusterd/compat
-pacemaker.minutes := 15
+pacemaker.minutes := 8
 
 torture.tests := tests/torture
 torture.code := transport quorum cfs clusterd/daemon
-torture.minutes := 2
+torture.minutes := 1
 
 bench.tests := bench/tests
 bench.code := bench
@@ -126,7 +126,6 @@ areas:
 	@$(foreach name,$(AREAS),printf '%-10s %3s  %s\n' $(name) $($(name).minutes) '$(strip $($(name).code) $($(name).tests))';)
 
 # Root runs an area in namespaces of its own, and may skip nothing. Other users skip the tests that need root.
-IS_ROOT := $(filter 0,$(shell id -u))
 area_pytest = $(if $(IS_ROOT),$(if $($*.online),,$(ISOLATED))) $(PYTEST) $(if $(IS_ROOT),--no-skips) --seed $(SEED) $($*.tests)
 
 # Some tests run after the others, and alone. pytest exits with 5 if all of them lack their hardware.

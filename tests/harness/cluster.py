@@ -25,6 +25,8 @@ from tests.harness.waiting import PATIENCE, wait_until
 
 Row = dict[str, Any]
 _numbers = itertools.count()  # unique in this process, which may have several lab makers
+_SWEEPER = 'while read -r n; do all="$all $n"; done; for n in $all; do "$0" -m clusterd.cli --lab $n lab down; done'
+"""Reads the names of labs, and removes them once its input ends. Their daemons are detached, and would run forever."""
 
 
 def no_progress() -> waiting.Progress:
@@ -275,17 +277,26 @@ def check_written(cluster: Cluster, node: int, written: dict[str, bytes]) -> Non
 
 @contextlib.contextmanager
 def labs(directory: Path) -> Iterator[Callable[..., Cluster]]:
-    """Yield a function that starts clusters. All of them are removed at the end, even incomplete ones."""
+    """Yield a function that starts clusters. All of them are removed at the end, even if this process is killed."""
     names: list[str] = []
+    command = ["sh", "-c", _SWEEPER, sys.executable]
+    quiet = subprocess.DEVNULL
+    sweeper = subprocess.Popen(
+        command, cwd=ROOT, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True
+    )
 
     def make(nodes: int = 3, *settings: str, links: int = 2, votes: list[int] | None = None) -> Cluster:
         name = f"live-{os.getpid()}-{next(_numbers)}"
         names.append(name)
+        assert sweeper.stdin is not None
+        os.write(sweeper.stdin.fileno(), f"{name}\n".encode())
         return Cluster.up(name, directory / f"lab{len(names)}", nodes, links, *settings, votes=votes)
 
-    try:
-        yield make
-    finally:
-        for name in names:
-            if layout.load(name) is not None:
-                actions.down(name, keep=False)
+    with sweeper:
+        try:
+            yield make
+        finally:
+            for name in names:
+                if layout.load(name) is not None:
+                    actions.down(name, keep=False)
+            sweeper.kill()

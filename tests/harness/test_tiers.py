@@ -111,20 +111,23 @@ def test_ci_runs_the_changed_areas_that_fit_and_names_the_others(tmp_path: Path)
     """A change that is more than four hours older than the newest commit does not count."""
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     make = tmp_path / "make"
-    areas = "old 1 a\\nlong 50 b\\nshort 1 a b\\n"
-    make.write_text(f'#!/bin/sh\nif [ "$1" = areas ]; then printf "{areas}"; else echo "make $*"; fi\n')
+    areas = "old 1 a\\nlong 50 b\\nbad 1 b\\nshort 1 a b\\n"
+    make.write_text(f'#!/bin/sh\ncase $* in areas) printf "{areas}" ;; *=bad*) exit 2 ;; *) echo "make $*" ;; esac\n')
     make.chmod(0o755)
     git = "git -c user.name=n -c user.email=n@example.org"
     script = ["git init -q"]
     for file, hour in (("a", 10), ("b", 15)):
         script.append(f"touch {file}; git add {file}; GIT_COMMITTER_DATE=2020-01-01T{hour}:00 {git} commit -qm {file}")
     environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    output = subprocess.check_output(["sh", "-ec", "\n".join([*script, ".ci/run"])], cwd=tmp_path, env=environment)
-    assert [" ".join(line.split()) for line in output.decode().splitlines()] == [
+    command = ["sh", "-ec", "\n".join([*script, ".ci/run"])]
+    done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True)
+    assert done.returncode == 1
+    assert [" ".join(line.split()) for line in done.stdout.splitlines()] == [
         "make test",
         "make test-deps test-system",
         "make test-full AREA=short SEED=1",
         "areas that passed: short",
+        "areas that failed: bad",
         "left out for lack of time: long",
         "left out as unchanged: old",
         "to run the changed ones: make test-full SEED=1 AREA='long'",
