@@ -44,6 +44,17 @@ class Part:
         votes = sum(each.votes for each in self.stores.nodes if each.good)
         return self.judgment.vote and 2 * votes > self.stores.total
 
+    def is_reported_by_majority(self) -> bool:
+        """Return True if members with more than half of the data have reported this ring, each on its own connection.
+
+        One member's report proves too little: it may have been paused while the others left it and went on writing.
+        """
+        reporting = {member.node for member in self.members}
+        return (
+            2 * sum(each.votes for each in self.stores.nodes if each.good and each.node in reporting)
+            > self.stores.total
+        )
+
 
 @dataclass(slots=True)
 class Recovery:
@@ -243,7 +254,8 @@ class WitnessedVotes(VotingRule):
             self._explain_delay(part, now)
             return
         record = self._record(stores.origin, part.judgment.record or WitnessRecord())
-        if record != self.file.stored and self._recovery is None:
+        may_record = self.file.witness(stores.origin) is not None or part.is_reported_by_majority()
+        if record != self.file.stored and self._recovery is None and may_record:
             self.file.save(record)
         if not part.is_majority and self.file.witness(stores.origin) != record.witness:
             if self.file.error and not has_vote:

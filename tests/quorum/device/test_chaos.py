@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.quorum.device.chaos import failures
+from tests.quorum.device.chaos import failure, failures
 
 
 @pytest.mark.timeout(7200)
@@ -15,3 +15,8 @@ from tests.quorum.device.chaos import failures
 def test_random_failures(count: int, run_seed: int | None) -> None:
     first = run_seed or 1
     assert failures(range(first, first + count)) == []
+
+
+def test_a_paused_node_does_not_give_an_arbiter_its_first_record() -> None:
+    """Node 2 writes alone and dies, the arbiter loses its record, and node 1 resumes with the ring of both."""
+    assert failure(1069308871) == ""

@@ -14,7 +14,7 @@ from quorum.device.records import SAVE_AGAIN, ClusterRecord
 from quorum.device.types import Vote, WitnessOffer
 from quorum.device.wire import Kind, Message
 from quorum.device.witness import judge
-from tests.quorum.device.desk import Desk, WitnessedNode, stores_of
+from tests.quorum.device.desk import ORIGIN, Desk, WitnessedNode, stores_of
 from tests.quorum.device.test_witnessed import nodes_of, record_of, ring
 from transport.checksum import append_checksum, strip_checksum
 from transport.core import SilentLog
@@ -30,7 +30,8 @@ def rivals() -> tuple[WitnessedNode, WitnessedNode]:
 
     A vote lasts 2 s after a node's last message. Of these, the other members need 0.5 s to learn of its end.
     """
-    desk = Desk()
+    outdated = ClusterRecord(ORIGIN, WitnessRecord(1, ring(4)), 2.0, 0, ())  # its replacement causes a VOTE_INFO
+    desk = Desk({"test": outdated.encode()})
     node, rival = WitnessedNode(desk, 1), WitnessedNode(desk, 3)
     assert node.join(8, {1: (0, 4), 2: (0, 4)}).vote == ACK
     assert rival.join(8, {3: (0, 4)}, 1).answer == WitnessAnswer(Reason.NOT_CHOSEN, record_of(desk))

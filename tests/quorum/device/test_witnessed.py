@@ -410,8 +410,18 @@ def test_a_record_of_other_data_counts_as_none() -> None:
     desk = Desk({"test": other.encode()}, restarted=True)
     node = WitnessedNode(desk, 2)
     assert node.join(12, {2: (0, 8)}).answer == WitnessAnswer(Reason.NO_RECORD)
-    assert node.join(16, {1: (0, 8), 2: (0, 8)}).vote == ACK
+    for each in (node, WitnessedNode(desk, 1)):
+        assert each.join(16, {1: (0, 8), 2: (0, 8)}).vote == ACK
     assert ClusterRecord.decode(desk.records["test"]).origin == ORIGIN
+
+
+@pytest.mark.parametrize(("count", "needed"), [(2, 2), (3, 2), (4, 3)])
+def test_the_first_record_needs_reports_from_more_than_half_of_the_data(count: int, needed: int) -> None:
+    """Fewer members get the vote for their majority, but their ring may be one that the others have long left."""
+    desk, everyone = Desk(), range(1, count + 1)
+    for node in everyone:
+        assert WitnessedNode(desk, node).join(8, dict.fromkeys(everyone, (0, 4)), count).vote == ACK
+        assert ("test" in desk.records) == (node >= needed)
 
 
 def test_the_first_of_two_clusters_with_one_name_keeps_the_vote() -> None:
