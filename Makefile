@@ -126,11 +126,13 @@ build/wheels/stamp: requirements/base.lock | venv-dev
 		--python-version "$$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')"
 	@touch $@
 
+# These tests list the modules of a process, to which coverage.py adds its own.
+NOT_ABOUT_IMPORTS := not imported_modules and not imports_no_daemon_code and not large_packages_are_not_loaded
 PERCENTAGES := import json, sys; totals = json.load(sys.stdin)["totals"]; \
 	print("{percent_branches_covered:3.0f} % of branches {percent_statements_covered:4.0f} % of lines".format(**totals))
 coverage: venv-dev
 	@$(PY) -m coverage erase
-	-@$(PY) -m coverage run -m pytest $(BY_TEST) --tb=no
+	@$(PY) -m coverage run -m pytest $(BY_TEST) -k '$(NOT_ABOUT_IMPORTS)'
 	@$(PY) -m coverage combine --quiet
 	@$(PY) -m coverage html --quiet --directory build/coverage/html
 	@for package in transport quorum cfs clusterd guests guests/service guests/fencing; do printf '%-15s' $$package; \

@@ -63,7 +63,7 @@ joining.minutes := 10
 
 device.tests := tests/quorum/device
 device.code := quorum/device
-device.minutes := 20
+device.minutes := 16
 
 arbiter.tests := tests/live/arbiter
 arbiter.code := quorum/device clusterd/qnetd
@@ -107,16 +107,16 @@ bench.minutes := 2
 
 compiled.tests := tests/native tests/live/packages/test_compiled.py
 compiled.code := native setup.py
-compiled.minutes := 6
+compiled.minutes := 8
 
 packages.tests := tests/live/packages/test_debian_package.py
 packages.code := native/debian native/deb.sh requirements systemd
-packages.minutes := 15
+packages.minutes := 25
 packages.online := yes
 
 vm.then = place=$$(mktemp -d) && $(PY) -m tests.vm $$place/storage && $(PY) -m tests.vm.guests $$place/guests && rm -r $$place
 vm.code := tests/vm
-vm.minutes := 30
+vm.minutes := 35
 vm.online := yes
 
 .PHONY: areas $(addprefix area-,$(AREAS))
