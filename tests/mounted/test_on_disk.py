@@ -6,7 +6,6 @@ call does what its row says.
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -18,10 +17,15 @@ from tests.mounted.table import ORDINARY, ROOT, ROW_FILES, Row
 
 ONLY_ROOT = ("device", "chown to another user", "chown to another group")
 OF_THE_MOUNT = ("mode of a file", "mode of a directory")  # determined by the path on a mount, but stored on a disk
-ROWS = [row for row in ORDINARY if row.text not in OF_THE_MOUNT and (os.geteuid() == 0 or row.text not in ONLY_ROOT)]
+AS_ROOT = [pytest.mark.system, pytest.mark.needs("root")]
+ROWS = [
+    pytest.param(row, id=row.text, marks=AS_ROOT if row.text in ONLY_ROOT else ())
+    for row in ORDINARY
+    if row.text not in OF_THE_MOUNT
+]
 
 
-@pytest.mark.parametrize("row", ROWS, ids=lambda row: row.text)
+@pytest.mark.parametrize("row", ROWS)
 def test_a_call_on_a_disk(row: Row, tmp_path: Path) -> None:
     """A call on a disk behaves as on a mount with a primary, unless its row has a different outcome for disks."""
     tree.make(tmp_path, ROW_FILES)
