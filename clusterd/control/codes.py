@@ -47,3 +47,6 @@ EXIT_STATUS: Final[dict[str, int]] = {
     "TIMEOUT": 124,
 }
 """Every error code, with the exit status of a command that fails with it."""
+
+OTHER_PROBLEM = "other"
+"""The code of a problem that an earlier version has reported without one. docs/problems.md lists all codes."""

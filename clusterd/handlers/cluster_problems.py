@@ -10,6 +10,7 @@ from cfs.node_status.service import STORE_STATE_KEY
 from clusterd.control.responses.status import Problem, Status
 from clusterd.handlers import clock_report, device_summary, problems
 from clusterd.handlers.device import device_status
+from clusterd.handlers.onsets import Onsets
 from clusterd.handlers.problems import FailedLink, NodeReport
 from clusterd.node.node import Node
 from transport.core import Log
@@ -28,15 +29,23 @@ class ClusterProblems:
     """Updates the list of problems every second from `start` until `close`.
 
     version:   this daemon's version.
+    status:    returns this node's status, for which it calls `find`.
     now:       returns the time on the cores' clock.
     unix_time: converts a time on the cores' clock to Unix time.
     """
 
     def __init__(
-        self, node: Node, version: str, *, now: Callable[[], float], unix_time: Callable[[float], float]
+        self,
+        node: Node,
+        version: str,
+        *,
+        status: Callable[[], Status],
+        now: Callable[[], float],
+        unix_time: Callable[[float], float],
     ) -> None:
         self._node = node
         self._version = version
+        self._status = status
         self._now = now
         self._unix_time = unix_time
         self.restart: tuple[str, ...] = ()
@@ -50,6 +59,7 @@ class ClusterProblems:
         self._down: frozenset[tuple[int, int]] = frozenset()  # (link, peer) at the last update
         self._shared: list[Problem] = []  # as of the last update
         self._from_clocks: list[Problem] = []
+        self._own_onsets, self._onsets = Onsets(), Onsets()  # of this node's report, and of the whole list
         self._updates = 0
         self._published = b""
         self._logged: set[str] = set()
@@ -63,7 +73,7 @@ class ClusterProblems:
             with suppress(Refused):  # this node's other status values have used up the available space
                 set_value(problems.KEY, data)
                 self._published = data
-        for text in [one["text"] for one in self._shared if one["check"] == "duplicates"]:
+        for text in [one["text"] for one in self._shared if one["code"] == "node_cloned"]:
             if text not in self._logged:
                 self._logged.add(text)
                 log.warning(f"duplicates: {text}")
@@ -99,7 +109,7 @@ class ClusterProblems:
             found = [one for one in found if one["node"] not in unknown]  # they may well be online
             me, name = status["node"]["id"], status["node"]["name"]
             found += [problems.disabled_link_problem(me, name, link, why) for link, why in sorted(disabled.items())]
-        return problems.sort_problems([*found, *self._shared])
+        return self._onsets.date(problems.sort_problems([*found, *self._shared]), status["time"])
 
     def update(self) -> bytes:
         """Update the list. Return this node's report for the other nodes."""
@@ -132,11 +142,14 @@ class ClusterProblems:
         found += self._from_clocks
         found += problems.level_problems(node.replica.levels, node.replica.state.limits.level, config.name_of)
         found += [
-            problems.warning("configuration", None, line, "clusterctl fs edit corosync.conf")
+            problems.warning("configuration", None, line, "clusterctl fs edit corosync.conf", code="config_warning")
             for line in config.warnings
         ]
         self._shared = device_summary.join_connection_problems(found, config.name_of)
-        return own.encode()
+        status = self._status()  # dates the problems even if nobody asks for them
+        others = [report.onsets for member, report in reports.items() if member != node.me]
+        self._onsets.adopt(others, started=status["time"] - status["node"]["uptime_s"])
+        return own._replace(onsets=self._onsets.by_kind()).encode()
 
     def _own_report(self, members: tuple[int, ...]) -> NodeReport:
         name_of = self._node.active_config.config.name_of
@@ -156,6 +169,7 @@ class ClusterProblems:
         if self._node.endpoint.srp.is_duplicated:
             cloned.append(self._node.me)
         found += [problems.identity_problem(node, name_of(node)) for node in cloned]
+        found = self._own_onsets.date(found, self._unix_time(self._now()))
         return NodeReport(tuple(lasting), self.restart, tuple(found), self.fencing)
 
     def _refused_joins(self) -> list[Problem]:
@@ -173,7 +187,7 @@ class ClusterProblems:
         fix = "Find the firewall rule, tunnel or switch that drops these packets"
         if row.reason == SINGLE:
             fix = "Exempt the cluster's UDP ports from packet length rules on both hosts"
-        return problems.warning("firewall", self._node.me, text, fix)
+        return problems.warning("firewall", self._node.me, text, fix, code="link_filtered")
 
     def _compare_clocks(self, members: tuple[int, ...]) -> list[Problem]:
         """Return the problems found by comparing the versions and clocks that the nodes have reported."""

@@ -117,7 +117,9 @@ def witness_problem(status: Status) -> Problem | None:
         return None
     text = missing_vote(status, device)
     fix = "start that node; if it is lost for good, clusterctl recover"
-    return error(CHECK, None, text, fix if "not here" in text else "if they are lost, clusterctl recover")
+    if set(witness["holders"]) <= set(status["quorum"]["members"]):
+        fix = "if they are lost, clusterctl recover"
+    return error(CHECK, None, text, fix, code="newest_writes_missing")
 
 
 def connection_problem(
@@ -130,12 +132,14 @@ def connection_problem(
     fix = f"start clusterd-qnetd there, or repair the network to its TCP port {device['port']}"
     if device["state"] == "refused":
         fix = setup_command(device)
-    return warning(CHECK, me, text, fix)
+    return warning(CHECK, me, text, fix, code="arbiter_unreachable")
 
 
 def heuristics_problem(me: int, name_of: Callable[[int], str]) -> Problem:
     text = f"{name_of(me)} failed the last heuristics, so the arbiter prefers other nodes after a split"
-    return warning(CHECK, me, text, f"on {name_of(me)}: journalctl -u clusterd --grep heuristics")
+    return warning(
+        CHECK, me, text, f"on {name_of(me)}: journalctl -u clusterd --grep heuristics", code="heuristics_failed"
+    )
 
 
 def setup_command(device: QuorumDevice) -> str:
@@ -148,11 +152,18 @@ def join_connection_problems(found: Sequence[Problem], name_of: Callable[[int], 
     """Return the problems, with one instead of several nodes' reports that they lack a connection for one reason."""
     groups: dict[tuple[str, str], list[Problem]] = {}
     for one in found:
-        if one["check"] == CHECK and one["node"] is not None and _LOST in one["text"]:
+        if one["code"] == "arbiter_unreachable" and one["node"] is not None and _LOST in one["text"]:
             groups.setdefault((one["text"].partition(_LOST)[2], one["fix"] or ""), []).append(one)
     several = {key: group for key, group in groups.items() if len(group) > 1}
     joined = [
-        warning(CHECK, None, f"{join_names([name_of(one['node'] or 0) for one in group])} have{_LOST}{reason}", fix)
+        warning(
+            CHECK,
+            None,
+            f"{join_names([name_of(one['node'] or 0) for one in group])} have{_LOST}{reason}",
+            fix,
+            code="arbiter_unreachable",
+            since=min(one["since"] for one in group),
+        )
         for (reason, fix), group in several.items()
     ]
     return [one for one in found if not any(one in group for group in several.values())] + joined

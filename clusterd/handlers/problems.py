@@ -2,6 +2,8 @@
 
 Some problems are visible only to one node, such as a failed link or a full disk. Every node publishes its own as a
 NodeReport in the status value KEY. All other problems follow from state that every node has.
+
+To add a problem, call `error` or `warning` with a new `code="..."`, and add its row to docs/problems.md.
 """
 
 from __future__ import annotations
@@ -9,14 +11,16 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Mapping
 from itertools import combinations
+from types import MappingProxyType
 from typing import NamedTuple
 
 from clusterd.control import frames
+from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.responses.status import Problem, Status
 from clusterd.handlers.wording import join_names
 
 KEY = "clusterd/problems"
-"""The status value with a node's report. Nodes without problems have none."""
+"""The status value with a node's report. There is none while the cluster has no problems."""
 FIREWALL_KEY = "clusterd-firewall"
 """The status value in which clusterd-firewall reports why it cannot adapt a node's firewall."""
 MAX_CLOCK_DIFFERENCE = 1.0
@@ -26,9 +30,18 @@ FENCING_TOKEN = 3.0
 LOW_SPACE, MIN_SPACE = 1 << 30, 256 << 20
 """Thresholds in bytes for a warning and an error. MIN_SPACE is twice the default size limit of the tree."""
 _MAX_LINKS, _MAX_PROBLEMS = 100, 20  # a report must fit into one status value
-_MAX_TEXT = 200
+_MAX_TEXT, _MAX_REASON = 200, 150
 _MAX_SETTINGS = 10
+_MAX_ONSETS, _MAX_KIND = 40, 40
 _ORDER = ("quorum", "duplicates", "disk space", "links", "in force", "configuration", "certificates", "versions")
+_CODES_OF_CHECKS = {
+    "certificates": "certificate_renewal_failed",
+    "disk space": "disk_space_low",
+    "duplicates": "node_cloned",
+    "firewall": "link_filtered",
+    "programs": "foreign_join",
+}
+"""The codes for the reports of version 0.3, which has only one problem for each of these checks."""
 
 CHECK_TITLES = {"in force": "active config", "set aside": "quarantine"}
 """Check name -> title for people, if different. `--json` keeps the original names for compatibility."""
@@ -36,12 +49,14 @@ CHECK_TITLES = {"in force": "active config", "set aside": "quarantine"}
 NameOf = Callable[[int], str]
 
 
-def error(check: str, node: int | None, text: str, fix: str | None) -> Problem:
-    return {"severity": "error", "node": node, "text": text, "fix": fix, "check": check}
+def error(check: str, node: int | None, text: str, fix: str | None, *, code: str, since: float = 0.0) -> Problem:
+    """Return a problem that needs action now. since: Unix time; by default, when it is first noticed (onsets.py)."""
+    return {"severity": "error", "node": node, "text": text, "fix": fix, "check": check, "code": code, "since": since}
 
 
-def warning(check: str, node: int | None, text: str, fix: str | None) -> Problem:
-    return {"severity": "warning", "node": node, "text": text, "fix": fix, "check": check}
+def warning(check: str, node: int | None, text: str, fix: str | None, *, code: str, since: float = 0.0) -> Problem:
+    """Return a problem with which the cluster keeps working. The arguments are those of `error`."""
+    return {**error(check, node, text, fix, code=code, since=since), "severity": "warning"}
 
 
 class FailedLink(NamedTuple):
@@ -57,21 +72,24 @@ class NodeReport(NamedTuple):
 
     restart: the settings that take effect only after this node restarts.
     fencing: the connected programs that can fence nodes.
+    onsets:  when the cluster's problems began, according to this node (onsets.py).
     """
 
     links: tuple[FailedLink, ...] = ()
     restart: tuple[str, ...] = ()
     problems: tuple[Problem, ...] = ()
     fencing: tuple[str, ...] = ()
+    onsets: Mapping[str, float] = MappingProxyType({})
 
     def encode(self) -> bytes:
         """Return the status value; empty if there is nothing to report."""
         if self == NodeReport():
             return b""
-        links = [(link, peer, reason[:_MAX_TEXT]) for link, peer, reason in self.links[:_MAX_LINKS]]
+        links = [(link, peer, reason[:_MAX_REASON]) for link, peer, reason in self.links[:_MAX_LINKS]]
         problems = [{**one, "text": one["text"][:_MAX_TEXT]} for one in self.problems[:_MAX_PROBLEMS]]
         restart = [setting[:_MAX_TEXT] for setting in self.restart[:_MAX_SETTINGS]]
-        found = {"links": links, "restart": restart, "problems": problems, "fencing": self.fencing}
+        onsets = {kind: since for kind, since in list(self.onsets.items())[:_MAX_ONSETS] if len(kind) <= _MAX_KIND}
+        found = {"links": links, "restart": restart, "problems": problems, "fencing": self.fencing, "onsets": onsets}
         return json.dumps(found, separators=(",", ":")).encode()
 
     @classmethod
@@ -81,10 +99,11 @@ class NodeReport(NamedTuple):
             found = json.loads(data)
             links = tuple(FailedLink(int(link), int(peer), str(reason)) for link, peer, reason in found["links"])
             restart, fencing = tuple(map(str, found["restart"])), tuple(map(str, found.get("fencing", ())))
-            report = cls(links, restart, tuple(map(_read_problem, found["problems"])), fencing)
+            onsets = {kind: time for kind, since in found.get("onsets", {}).items() if (time := _read_time(since))}
+            report = cls(links, restart, tuple(map(_read_problem, found["problems"])), fencing, onsets)
             frames.pack({"report": report})  # fails if `status` could not send it to clients
             return report
-        except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+        except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
             return cls()
 
 
@@ -96,7 +115,14 @@ def _read_problem(found: Mapping[str, object]) -> Problem:
         node if isinstance(node, int) else None,
         str(found["text"]),
         None if fix is None else str(fix),
+        code=str(found.get("code") or _CODES_OF_CHECKS.get(str(found["check"]), OTHER_PROBLEM)),
+        since=_read_time(found.get("since")),
     )
+
+
+def _read_time(found: object) -> float:
+    """Return a Unix time of another node, or 0 if it is missing or no date can be made of it."""
+    return float(found) if isinstance(found, int | float) and 0 < found < 1 << 33 else 0.0
 
 
 def sort_problems(found: Iterable[Problem]) -> list[Problem]:
@@ -120,21 +146,25 @@ def quorum_problems(status: Status, reasons: Mapping[int, str | None]) -> list[P
     cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
     if removed := cluster.get("removed"):
         text = f"{removed['by']} removed this node from the cluster"
-        return [error("quorum", me, text, "clusterctl leave, then clusterctl add")]
+        return [error("quorum", me, text, "clusterctl leave, then clusterctl add", code="node_removed")]
     if cluster.get("standalone"):
         fix = "clusterctl create NAME for a new cluster, or clusterctl add ADDR to join one"
-        return [warning("quorum", me, "this host is not in a cluster", fix)]
+        return [warning("quorum", me, "this host is not in a cluster", fix, code="standalone")]
     if "Forced" in quorum["flags"]:
-        return [warning("quorum", me, "local mode: what is written now is stored only on this node", None)]
+        text = "local mode: what is written now is stored only on this node"
+        return [warning("quorum", me, text, None, code="local_mode")]
     found = [*_offline_nodes(status, reasons), *_store_problems(status)]
     if not quorum["quorate"] and not found:
-        found.append(error("quorum", None, f"not quorate: {quorum['reason']}", "clusterctl explain quorum"))
+        text = f"not quorate: {quorum['reason']}"
+        found.append(error("quorum", None, text, "clusterctl explain quorum", code="no_quorum"))
     if trial := cluster.get("trial"):
         left = round(trial["until"] - status["time"])
         ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
         missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
         text = f"configuration version {cluster['config_version']} {ends}{missing}"
-        found.append(warning("in force", None, text, "clusterctl undo, to roll back at once"))
+        found.append(
+            warning("in force", None, text, "clusterctl undo, to roll back at once", code="config_unconfirmed")
+        )
     return found
 
 
@@ -145,7 +175,8 @@ def _offline_nodes(status: Status, reasons: Mapping[int, str | None]) -> list[Pr
         if node["online"]:
             continue
         if node["local"]:  # no ring has formed yet
-            found.append(make("quorum", node["id"], f"{node['name']} has not joined the others yet", None))
+            text = f"{node['name']} has not joined the others yet"
+            found.append(make("quorum", node["id"], text, None, code="node_joining"))
             continue
         why = (reasons.get(node["id"]) or "").replace("this node", status["node"]["name"])
         hold = f" ({node['reason']})" if node.get("reason") else ""
@@ -153,7 +184,8 @@ def _offline_nodes(status: Status, reasons: Mapping[int, str | None]) -> list[Pr
             command, text = "start", f"{node['name']} answers, but clusterd is not running there"
         else:
             command, text = "doctor", f"{node['name']} is offline{f': {why}' if why else ''}"
-        found.append(make("quorum", node["id"], f"{text}{hold}", f"on {node['name']}: clusterctl {command}"))
+        fix = f"on {node['name']}: clusterctl {command}"
+        found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found
 
 
@@ -162,11 +194,15 @@ def _store_problems(status: Status) -> list[Problem]:
     if store["state"] in ("damaged", "disk_error"):
         return []  # published by the node itself
     if store["alarm"]:
-        return [error("quorum", None, "two histories of the files conflict", "clusterctl recover")]
+        return [
+            error("quorum", None, "two histories of the files conflict", "clusterctl recover", code="store_conflict")
+        ]
     if status["quorum"]["quorate"] and not store["writable"]:
-        return [error("quorum", me, f"files are read-only on {status['node']['name']}: {store['reason']}", None)]
+        text = f"files are read-only on {status['node']['name']}: {store['reason']}"
+        return [error("quorum", me, text, None, code="store_read_only")]
     if store["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):
-        return [warning("quorum", None, "removed nodes still count as holders of the files", "clusterctl recover")]
+        text = "removed nodes still count as holders of the files"
+        return [warning("quorum", None, text, "clusterctl recover", code="store_removed_holders")]
     return []
 
 
@@ -191,22 +227,25 @@ def _failures_of_link(
     link: int, pairs: dict[tuple[int, int], str], members: list[int], name_of: NameOf
 ) -> Iterable[Problem]:
     """Yield one problem if the link is down everywhere, otherwise one for each affected node or pair."""
-    fix = "clusterctl check-network"
+
+    def down(node: int | None, text: str) -> Problem:
+        return warning("links", node, text, "clusterctl check-network", code="link_down")
+
     if len(members) > 2:
         if len(pairs) == len(list(combinations(members, 2))):
-            yield warning("links", None, f"link {link} is down between all nodes{_common(pairs.values())}", fix)
+            yield down(None, f"link {link} is down between all nodes{_common(pairs.values())}")
             return
         for node in members:
             own = [pair for pair in pairs if node in pair]
             if len(own) == len(members) - 1:
                 reason = _common([pairs.pop(pair) for pair in own])
-                yield warning("links", node, f"link {link} of {name_of(node)} is down{reason}", fix)
+                yield down(node, f"link {link} of {name_of(node)} is down{reason}")
     if len(pairs) > len(members):
-        yield warning("links", None, f"link {link} is down between {len(pairs)} pairs of nodes", fix)
+        yield down(None, f"link {link} is down between {len(pairs)} pairs of nodes")
         return
     for (one, other), reason in sorted(pairs.items()):
         text = f"link {link} between {name_of(one)} and {name_of(other)} is down"
-        yield warning("links", None, f"{text}: {reason}" if reason else text, fix)
+        yield down(None, f"{text}: {reason}" if reason else text)
 
 
 def _common(reasons: Iterable[str]) -> str:
@@ -226,7 +265,8 @@ def restart_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list
         names, command = join_names([name_of(node) for node in group]), "clusterctl restart"
         where = f"on {names}" if len(group) == 1 else "on one node at a time"
         text = f"{names} must restart to apply: {'; '.join(settings)}"
-        found.append(warning("in force", group[0] if len(group) == 1 else None, text, f"{where}: {command}"))
+        only = group[0] if len(group) == 1 else None
+        found.append(warning("in force", only, text, f"{where}: {command}", code="restart_needed"))
     return found
 
 
@@ -237,7 +277,8 @@ def fencing_problem(reports: Mapping[int, NodeReport], token: float, name_of: Na
         return None
     nodes = join_names([name_of(node) for node, report in sorted(reports.items()) if report.fencing])
     text = f"{join_names(programs)} on {nodes} may fence healthy nodes: a silent node is excluded after {token:g} s"
-    return warning("in force", None, text, f"clusterctl set totem.token {FENCING_TOKEN * 1000:.0f}")
+    fix = f"clusterctl set totem.token {FENCING_TOKEN * 1000:.0f}"
+    return warning("in force", None, text, fix, code="token_too_short")
 
 
 def clock_problems(ahead: Mapping[int, float], name_of: NameOf) -> list[Problem]:
@@ -256,14 +297,14 @@ def clock_problems(ahead: Mapping[int, float], name_of: NameOf) -> list[Problem]
     if 2 * len(best) <= len(ahead):
         first, last = min(ahead, key=lambda n: (ahead[n], n)), max(ahead, key=lambda n: (ahead[n], n))
         text = f"the clock of {name_of(last)} is {ahead[last] - ahead[first]:.1f} s ahead of {name_of(first)}'s"
-        return [warning("clocks", None, text, fix)]
+        return [warning("clocks", None, text, fix, code="clock_wrong")]
     right = sorted(ahead[node] for node in best)[len(best) // 2]
     found = []
     for node in sorted(ahead.keys() - set(best)):
         off = ahead[node] - right
         side = "ahead of" if off > 0 else "behind"
         text = f"the clock of {name_of(node)} is {abs(off):.1f} s {side} the others"
-        found.append(warning("clocks", node, text, fix))
+        found.append(warning("clocks", node, text, fix, code="clock_wrong"))
     return found
 
 
@@ -276,7 +317,7 @@ def version_problems(versions: Mapping[int, str], name_of: NameOf) -> list[Probl
         return []
     mixed = "; ".join(f"{version} on {join_names(names, ', ')}" for version, names in sorted(nodes.items()))
     text = f"the nodes run different versions: {mixed}"
-    return [warning("versions", None, text, "clusterctl update status")]
+    return [warning("versions", None, text, "clusterctl update status", code="versions_differ")]
 
 
 def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> list[Problem]:
@@ -287,6 +328,7 @@ def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> l
             node,
             f"clusterd on {name_of(node)} is too old to read the files",
             f"on {name_of(node)}: Install the version that the other nodes run",
+            code="version_too_old",
         )
         for node, level in sorted(levels.items())
         if level < active
@@ -300,33 +342,34 @@ def store_problem(node: int, name: str, state: str) -> Problem:
     """Return the problem of a node whose store is `damaged` or has a `disk_error`."""
     if state == "damaged":
         text = f"the files on {name} are damaged: the other nodes must replace them"
-        return error("quorum", node, text, f"on {name}: clusterctl doctor")
-    return error("quorum", node, f"{name} cannot write to its disk", f"on {name}: clusterctl doctor")
+        return error("quorum", node, text, f"on {name}: clusterctl doctor", code="store_damaged")
+    return error("quorum", node, f"{name} cannot write to its disk", f"on {name}: clusterctl doctor", code="disk_error")
 
 
 def identity_problem(node: int, name: str) -> Problem:
     text = f"two machines run as {name}: one is a clone of the other"
-    return error("duplicates", node, text, "on the clone: clusterctl stop")
+    return error("duplicates", node, text, "on the clone: clusterctl stop", code="node_cloned")
 
 
 def disabled_link_problem(node: int, name: str, link: int, reason: str) -> Problem:
-    return error("links", node, f"link {link} of {name} is disabled: {reason}", f"on {name}: clusterctl doctor")
+    text = f"link {link} of {name} is disabled: {reason}"
+    return error("links", node, text, f"on {name}: clusterctl doctor", code="link_disabled")
 
 
 def certificate_problem(node: int, name: str, reason: str) -> Problem:
     text = f"{name} cannot renew the certificates: {reason}"
-    return warning("certificates", node, text, f"on {name}: clusterctl updatecerts")
+    return warning("certificates", node, text, f"on {name}: clusterctl updatecerts", code="certificate_renewal_failed")
 
 
 def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
     """Return the problem of a node that has refused a newcomer. address: that of the refusing node."""
     text = f"another program tried to add {newcomer}, which only clusterctl can do"
-    return warning("programs", node, text, f"on {newcomer}: clusterctl add {address}")
+    return warning("programs", node, text, f"on {newcomer}: clusterctl add {address}", code="foreign_join")
 
 
 def firewall_problem(node: int, name: str, reason: str) -> Problem:
     text = f"the firewall of {name} may block the cluster: {reason}"
-    return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor")
+    return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor", code="firewall_not_adapted")
 
 
 def disk_problem(node: int, name: str, free: int, directory: str) -> Problem | None:
@@ -335,4 +378,6 @@ def disk_problem(node: int, name: str, free: int, directory: str) -> Problem | N
         return None
     make = error if free < MIN_SPACE else warning
     text = f"{name} has only {free >> 20} MiB free in {directory}"
-    return make("disk space", node, text, "Free some space: the node cannot write to a full disk")
+    return make(
+        "disk space", node, text, "Free some space: the node cannot write to a full disk", code="disk_space_low"
+    )

@@ -66,7 +66,7 @@ class NodeViews:
         self._wall = wall
         self._loop = loop
         self._verdict = VerdictSummary()
-        self.problems = ClusterProblems(node, version, now=now, unix_time=self.unix_time)
+        self.problems = ClusterProblems(node, version, status=self.status, now=now, unix_time=self.unix_time)
         self.reported_removal: RemovedInfo | None = None
         """The removal of this node, as reported by another node; None if none has been reported."""
 

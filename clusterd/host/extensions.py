@@ -23,6 +23,8 @@ from importlib import import_module
 from importlib.machinery import PathFinder
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from clusterd.control.codes import OTHER_PROBLEM
+
 if TYPE_CHECKING:
     from clusterd.client import AsyncClient, Client
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -59,7 +61,7 @@ def full_status(client: Client) -> Status:
     """Return the daemon's status, with the problems of all extensions that this user may see."""
     from clusterd.client import ClientError
 
-    status = client.status()
+    status = _with_codes(client.status())
     for source in load_all("problems").values():
         with suppress(ClientError):
             if values := client.values(source.key)["values"]:
@@ -71,11 +73,19 @@ async def read_full_status(client: AsyncClient) -> Status:
     """Return the same as `full_status`."""
     from clusterd.client import ClientError
 
-    status = await client.status()
+    status = _with_codes(await client.status())
     for source in load_all("problems").values():
         with suppress(ClientError):
             if values := (await client.values(source.key))["values"]:
                 _add_problems(status, source.find(status, values, (await client.special(".vmlist"))["text"]))
+    return status
+
+
+def _with_codes(status: Status) -> Status:
+    """Complete the problems of a daemon of version 0.3, which reports neither their codes nor their times."""
+    for one in status.get("problems", ()):
+        one.setdefault("code", OTHER_PROBLEM)
+        one.setdefault("since", status["time"])
     return status
 
 

@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING
 
 from clusterd.host.extensions import ProblemSource
-from guests.cluster.reports import KEY, Trouble, current_reports
+from guests.cluster.reports import KEY, Trouble, current_reports, decode_report
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -30,21 +30,44 @@ def find_problems(status: Status, values: list[StatusValue], vmlist: str) -> lis
         troubles = reports[name].troubles if name in reports else []
         if own and not node["online"]:
             fix = f"If it is off for good: clusterctl guest take {own[0]} --from {name}"
-            troubles = [Trouble("warning", f"{name} is offline and has {listed}", fix)]
+            text, since = f"{name} is offline and has {listed}", _offline_since(status, node["id"])
+            troubles = [Trouble("warning", text, fix, code="guests_offline", since=since)]
         elif own and name not in reports:
             text = f"clusterd-guests is not running on {name}, which has {listed}"
-            troubles = [Trouble("warning", text, f"On {name}: {START_HINT}")]
-        found += [
-            {
-                "severity": "error" if one.severity == "error" else "warning",
-                "node": node["id"],
-                "text": one.text,
-                "fix": one.fix or None,
-                "check": "guests",
-            }
-            for one in troubles
-        ]
+            since = _last_report(status, values, name)
+            troubles = [Trouble("warning", text, f"On {name}: {START_HINT}", code="guests_service_down", since=since)]
+        found += [_to_problem(one, node["id"]) for one in troubles]
     return found
+
+
+def _to_problem(trouble: Trouble, node: int) -> Problem:
+    problem: Problem = {
+        "severity": "error" if trouble.severity == "error" else "warning",
+        "node": node,
+        "text": trouble.text,
+        "fix": trouble.fix or None,
+        "check": "guests",
+        "code": trouble.code,
+        "since": float(trouble.since),
+    }
+    if trouble.guest:
+        problem["guest"] = trouble.guest
+    return problem
+
+
+def _offline_since(status: Status, node: int) -> int:
+    times = (one["since"] for one in status.get("problems", ()) if (one["code"], one["node"]) == ("node_offline", node))
+    return int(next(times, _started(status)))
+
+
+def _last_report(status: Status, values: list[StatusValue], name: str) -> int:
+    """Return the Unix time of a node's last report; without one, the time since which none has arrived."""
+    last = next((decode_report(value["data"]) for value in values if value["node"] == name), None)
+    return last.time if last else _started(status)
+
+
+def _started(status: Status) -> int:
+    return round(status["time"] - status["node"]["uptime_s"])
 
 
 SOURCE = ProblemSource(KEY, find_problems)

@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from clusterd.control.codes import OTHER_PROBLEM
+
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node, StatusValue
 
@@ -37,11 +39,20 @@ class GuestState(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """Something that needs attention. severity: error or warning."""
+    """Something that needs attention.
+
+    severity: error or warning.
+    code:     see docs/problems.md.
+    since:    Unix time at which it began, and
+    guest:    the guest that has it; the service fills in both (guests/service/host.py).
+    """
 
     severity: str
     text: str
     fix: str = ""
+    code: str = OTHER_PROBLEM
+    since: int = 0
+    guest: int = 0
 
 
 class Report(NamedTuple):
@@ -60,7 +71,9 @@ class Report(NamedTuple):
     troubles: list[Trouble]
 
     def encode(self) -> bytes:
-        troubles = [[text[:_MAX_TEXT] for text in one] for one in self.troubles[:_MAX_TROUBLES]]
+        troubles = [
+            one._replace(text=one.text[:_MAX_TEXT], fix=one.fix[:_MAX_TEXT]) for one in self.troubles[:_MAX_TROUBLES]
+        ]
         guests = {vmid: one if one.peer or one.detail else one[:2] for vmid, one in self.guests.items()}
         return json.dumps({**self._asdict(), "guests": guests, "troubles": troubles}, separators=(",", ":")).encode()
 
@@ -75,9 +88,15 @@ def decode_report(data: bytes) -> Report | None:
             int(found["memory"]),
             {vmid: GuestState(str(a), int(b), str(c), str(d)) for vmid, (a, b, c, d) in guests.items()},
             {int(vmid): int(time) for vmid, time in found["copies"].items()},
-            [Trouble(*map(str, fields[:3])) for fields in found["troubles"]],
+            [_decode_trouble(Trouble(*fields[:6]), int(found["time"])) for fields in found["troubles"]],
         )
     return None
+
+
+def _decode_trouble(found: Trouble, reported: int) -> Trouble:
+    """Check the types of a trouble. Version 0.3 sends no time, so that of its report stands in."""
+    since = int(found.since) or reported
+    return Trouble(str(found.severity), str(found.text), str(found.fix), str(found.code), since, int(found.guest))
 
 
 def current_reports(values: Iterable[StatusValue], nodes: Iterable[Node], now: float) -> dict[str, Report]:

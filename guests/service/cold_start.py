@@ -100,7 +100,9 @@ async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
             error = as_client_error(cause)
             again = isinstance(error, Unavailable | Conflict) and not last
             text = f"guest {vmid} {'waits to start' if again else 'did not start after the boot'}: {error.message}"
-            host.set_trouble(vmid, "run", Trouble("warning" if again else "error", text, error.hint))
+            host.set_trouble(
+                vmid, "run", Trouble("warning" if again else "error", text, error.hint, code="guest_not_started")
+            )
             if again:
                 return False
         cross_off(host.places, vmid)

@@ -62,6 +62,7 @@ class Host:
         self.absences = Absences()
         self.is_stopping = False
         self._tasks: set[asyncio.Task[None]] = set()
+        self._stalls: dict[Trouble, int] = {}  # with the Unix time at which each began
         self._publishing = asyncio.Lock()
         self._published: tuple[Report | None, float] = None, 0.0
 
@@ -145,7 +146,11 @@ class Host:
 
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
         """Report a problem until it is replaced, or withdraw it."""
-        if trouble != self.troubles.pop((vmid, subject), None):
+        known = self.troubles.pop((vmid, subject), None)
+        if trouble is not None:
+            since = known.since if known is not None and known.code == trouble.code else int(time.time())
+            trouble = trouble._replace(since=since, guest=vmid)
+        if trouble != known:
             self.changed.set()
             if trouble is not None:
                 self.note(vmid, trouble.text.removeprefix(f"guest {vmid}").lstrip(": "))
@@ -157,10 +162,13 @@ class Host:
         async with self._publishing:
             states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
             busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
-            report = Report(0, 0, busy, self.copies.times(), sorted([*self.troubles.values(), *_find_stalls(busy)]))
+            now = int(time.time())
+            self._stalls = {one: self._stalls.get(one, now) for one in _find_stalls(busy)}
+            stalls = [one._replace(since=since) for one, since in self._stalls.items()]
+            report = Report(0, 0, busy, self.copies.times(), sorted([*self.troubles.values(), *stalls]))
             last, when = self._published
             if report != last or time.monotonic() > when + reports.INTERVAL / 2:
-                data = report._replace(time=int(time.time()), memory=available_memory()).encode()
+                data = report._replace(time=now, memory=available_memory()).encode()
                 with suppress(ClientError):
                     await self.cluster.set_value(reports.KEY, data)
                     self._published = report, time.monotonic()
@@ -189,11 +197,11 @@ def _find_stalls(states: dict[int, GuestState]) -> Iterator[Trouble]:
     for vmid, state in states.items():
         if state.state == "undecided":
             fix = "Bring the missing nodes back, or remove them with clusterctl delnode --force"
-            yield Trouble("error", f"guest {vmid} is paused: only a majority can decide its migration", fix)
+            text = f"guest {vmid} is paused: only a majority can decide its migration"
+            yield Trouble("error", text, fix, code="guest_undecided", guest=vmid)
         elif state.detail == _DISK_ERROR:
-            yield Trouble(
-                "error", f"guest {vmid} is paused: {_DISK_ERROR}", f"Make room, then: clusterctl guest start {vmid}"
-            )
+            text, fix = f"guest {vmid} is paused: {_DISK_ERROR}", f"Make room, then: clusterctl guest start {vmid}"
+            yield Trouble("error", text, fix, code="guest_disk_error", guest=vmid)
 
 
 def available_memory() -> int:

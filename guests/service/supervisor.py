@@ -173,7 +173,7 @@ class Supervisor:
             error, pause = as_client_error(cause), 1.0
             if not (subject == "status" or isinstance(error, Aborted | NoQuorum | NoDaemon) or "busy" in error.details):
                 text = f"guest {vmid}: {'start' if subject == 'run' else subject} failed: {error.message}"
-                self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint))
+                self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint, code="guest_task_failed"))
                 pause = _RETRY
         finally:
             self._busy.discard((vmid, subject))
@@ -199,7 +199,9 @@ class Supervisor:
                 del host.instances[vmid]
                 if not instance.powered_off:
                     text = f"guest {vmid} is down: its QEMU has crashed or was killed"
-                    host.set_trouble(vmid, "run", Trouble("error", text, f"clusterctl guest log {vmid}"))
+                    host.set_trouble(
+                        vmid, "run", Trouble("error", text, f"clusterctl guest log {vmid}", code="guest_crashed")
+                    )
                 elif instance.status == "running" and vmid not in host.activities:
                     host.note(vmid, "has switched itself off")
 
@@ -222,7 +224,7 @@ class Supervisor:
             if time.time() - self._host.copies.times().get(vmid, 0) > 60:  # a new job follows its first copy
                 text = f"{view.me} has a copy of guest {vmid} that no job updates"
                 fix = f"clusterctl guest replicate {vmid} {view.me} --remove"
-                self._host.set_trouble(vmid, "stray copy", Trouble("warning", text, fix))
+                self._host.set_trouble(vmid, "stray copy", Trouble("warning", text, fix, code="guest_stray_copy"))
         for vmid, subject in self._host.troubles.keys() - wanted:
             self._host.set_trouble(vmid, subject, None)
 
@@ -234,7 +236,8 @@ class Supervisor:
         for vmid in host.instances:
             left = self._missing_since.get(vmid, math.inf) + WITHOUT_FILE - now
             text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {WITHOUT_FILE:g} s"
-            host.set_trouble(vmid, "file", Trouble("warning", text, "Restore its file") if vmid in missing else None)
+            trouble = Trouble("warning", text, "Restore its file", code="guest_without_file")
+            host.set_trouble(vmid, "file", trouble if vmid in missing else None)
             if left <= 0 or view.owners.get(vmid) in others:
                 self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=left <= 0))
             else:
@@ -248,7 +251,9 @@ class Supervisor:
                 continue
             if protection.node != view.status["node"]["id"]:
                 text = f"guest {vmid} was moved by hand, so it is not restarted automatically"
-                host.set_trouble(vmid, "run", Trouble("warning", text, f"clusterctl guest start {vmid}"))
+                host.set_trouble(
+                    vmid, "run", Trouble("warning", text, f"clusterctl guest start {vmid}", code="guest_moved_by_hand")
+                )
             elif (instance := host.running(vmid)) is None:
                 self._begin(vmid, "run", partial(self._start_again, vmid), pause=1.0)
             elif not 0 < instance.patience <= protection.patience:  # the mark was written by hand
@@ -304,7 +309,7 @@ class Supervisor:
                 fix = (
                     f"To use it and lose all later changes: clusterctl guest take {vmid} --from {owner} --to {view.me}"
                 )
-                host.set_trouble(vmid, "restart", Trouble("error", text, fix))
+                host.set_trouble(vmid, "restart", Trouble("error", text, fix, code="guest_down_with_copy"))
 
     def _copy_disks(self, view: _View) -> None:
         """Start the copies that are due, the most overdue first."""
@@ -336,13 +341,23 @@ def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
         f"clusterctl guest replicate {job.vmid} {job.target}",
     )
     if report is None:
-        return Trouble("warning", f"{text}: that node does not report", f"If it is gone: {command} --remove")
+        return Trouble(
+            "warning",
+            f"{text}: that node does not report",
+            f"If it is gone: {command} --remove",
+            code="guest_copy_target_silent",
+        )
     if job.every is None:
         return Trouble(
-            "warning", f"{text}: the schedule {job.schedule[:40]} is not supported", f"{command} --every 15m"
+            "warning",
+            f"{text}: the schedule {job.schedule[:40]} is not supported",
+            f"{command} --every 15m",
+            code="guest_copy_schedule",
         )
     if time.time() > report.copies.get(job.vmid, math.inf) + 3 * job.every + 60:
-        return Trouble("warning", f"{text} in time: its copy is older than three intervals", command)
+        return Trouble(
+            "warning", f"{text} in time: its copy is older than three intervals", command, code="guest_copy_late"
+        )
     return None
 
 

@@ -34,13 +34,12 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
     if row is None:
         raise NotFound(f"there is no guest {vmid}", "it may have been destroyed")
     guest = await tree.require_guest(cluster, vmid, linearizable=False)
-    about = f"guest {vmid} ", f"guest {vmid}:"
     return {
         "guest": {**row, "words": describe_state(row)},
         "hardware": describe_hardware(guest.keys),
         "file": guest.path,
         "is_orphan": not any(node["online"] and node["name"] == row["node"] for node in overview.nodes),
-        "problems": [one for one in status.get("problems", ()) if one["text"].startswith(about)],
+        "problems": [one for one in status.get("problems", ()) if one.get("guest") == vmid],
         "managed_elsewhere": await find_other_manager(cluster),
     }
 

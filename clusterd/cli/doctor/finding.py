@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from clusterd.control.codes import OTHER_PROBLEM
+
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem
 
@@ -18,16 +20,21 @@ class Finding(NamedTuple):
     state:   None if the check was skipped; the message says why.
     message: one sentence. Its subject may be the check's name, as in `clocks: differ by at most 0.01 s`.
     advice:  a command or an instruction that fixes the problem, or "" if there is nothing to do.
+    code:    that of a problem in docs/problems.md; "" if the check's name says what kind of problem it is.
+    since:   Unix time at which the problem began, if known.
     """
 
     state: State | None
     message: str
     advice: str = ""
+    code: str = ""
+    since: float | None = None
 
 
 def reported(one: Problem) -> Finding:
     """Convert a problem reported by the daemon into a finding."""
-    return Finding("problem" if one["severity"] == "error" else "warning", one["text"], one["fix"] or "")
+    state: State = "problem" if one["severity"] == "error" else "warning"
+    return Finding(state, one["text"], one["fix"] or "", one.get("code", OTHER_PROBLEM), one.get("since") or None)
 
 
 def ok(message: str) -> Finding:

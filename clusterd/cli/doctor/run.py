@@ -56,9 +56,7 @@ def run(context: CommandContext) -> int:
     """Run all checks. Return 1 if any of them found a problem; warnings do not count."""
     facts = NodeFacts(context)
     found = list(_find(facts))
-    rows = [
-        {"name": name, "state": one.state, "message": one.message, "advice": one.advice or None} for name, one in found
-    ]
+    rows = [_to_row(name, one) for name, one in found]
 
     def human() -> RenderableType:
         from clusterd.cli.doctor.render import findings
@@ -67,6 +65,19 @@ def run(context: CommandContext) -> int:
 
     context.print_answer({"checks": rows}, human)
     return int(any(one.state == "problem" for _, one in found))
+
+
+def _to_row(name: str, found: Finding) -> dict[str, object]:
+    """Return a finding for `--json`. Only warnings and problems have a code."""
+    code = found.code or f"doctor_{name.replace(' ', '_')}"
+    return {
+        "name": name,
+        "state": found.state,
+        "message": found.message,
+        "advice": found.advice or None,
+        "code": code if found.state in ("warning", "problem") else None,
+        "since": found.since,
+    }
 
 
 def _find(facts: NodeFacts) -> Iterator[tuple[str, Finding]]:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from clusterd.cli.context import CommandContext
 from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.handlers.problems import warning
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -37,9 +38,7 @@ def status(context: CommandContext) -> int:
     problems = list(find_problems(answer, context.socket() == DEFAULT_SOCKET))
     # The cluster's own problems are in `clusterctl status`, except for those that these programs cause.
     problems += [
-        one
-        for one in node.get("problems", [])
-        if one["check"] == "programs" or (one["fix"] or "").startswith("clusterctl set totem.token")
+        one for one in node.get("problems", []) if one["check"] == "programs" or one.get("code") == "token_too_short"
     ]
 
     def human() -> RenderableType:
@@ -62,7 +61,12 @@ def find_problems(answer: Programs, own_host: bool) -> Iterator[Problem]:
             known.update(filter(None, [fix]))
             who = f"{one['name']} (pid {one['pid']}, uid {one['uid']})"
             verb, _, cause = reason.partition(": ")  # refused or disconnected
-            yield _warning(f"{one['service']} {verb} {who}: {cause}", fix.strip("`") or None)
+            yield _warning(
+                f"{one['service']} {verb} {who}: {cause}",
+                fix.strip("`") or None,
+                code="program_refused",
+                since=one["time"],
+            )
 
 
 def _find_host_problems() -> Iterator[Problem]:
@@ -74,16 +78,17 @@ def _find_host_problems() -> Iterator[Problem]:
         holder = find_listener(next(iter(SERVICES[program])))
         if holder is not None and "clusterd" not in _command_line(holder):
             text = f"{_NAMES[program]} (pid {holder}) is running, so programs use it instead of clusterd"
-            yield _warning(text, f"systemctl stop {unit} && clusterctl start")
+            yield _warning(text, f"systemctl stop {unit} && clusterctl start", code="compat_displaced")
         elif wanted and service.has_systemd() and f"{unit}.service" not in replaced:
-            yield _warning(f"{unit}.service starts {_NAMES[program]} instead of clusterd-compat", "clusterctl start")
+            text = f"{unit}.service starts {_NAMES[program]} instead of clusterd-compat"
+            yield _warning(text, "clusterctl start", code="compat_displaced")
         elif holder is None and wanted and _is_enabled(unit):
-            yield _warning(f"{unit}.service is not running", f"systemctl restart {unit}")
+            yield _warning(f"{unit}.service is not running", f"systemctl restart {unit}", code="compat_stopped")
     if wanted:
         place = os.statvfs(_SHARED_MEMORY)
         if (free := place.f_bavail * place.f_frsize) < _LEAST_MEMORY:
             text = f"{_SHARED_MEMORY} is almost full ({free >> 20} MiB left), so programs cannot connect"
-            yield _warning(text, f"mount -o remount,size=50% {_SHARED_MEMORY}")
+            yield _warning(text, f"mount -o remount,size=50% {_SHARED_MEMORY}", code="shared_memory_low")
 
 
 def _is_enabled(unit: str) -> bool:
@@ -110,8 +115,9 @@ def _command_line(pid: int) -> str:
         return ""
 
 
-def _warning(text: str, fix: str | None) -> Problem:
-    return {"severity": "warning", "check": "programs", "node": None, "text": text, "fix": fix}
+def _warning(text: str, fix: str | None, *, code: str, since: float | None = None) -> Problem:
+    """Return a problem. since: Unix time; by default now, because only this command looks for it."""
+    return warning("programs", None, text, fix, code=code, since=since or time.time())
 
 
 def _render(answer: Programs, problems: list[Problem]) -> RenderableType:

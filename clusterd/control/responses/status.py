@@ -249,6 +249,9 @@ class Problem(TypedDict):
     text:  one sentence without a period.
     fix:   the command or action that helps; None if there is none.
     check: the `clusterctl doctor` check that reports the problem.
+    code:  the kind of problem, for programs. Texts change between versions; codes do not.
+    since: Unix time at which the problem began.
+    guest: the guest that has the problem, if any.
     """
 
     severity: Literal["error", "warning"]
@@ -256,6 +259,9 @@ class Problem(TypedDict):
     text: str
     fix: str | None
     check: str
+    code: str
+    since: float
+    guest: NotRequired[int]
 
 
 class Status(TypedDict):

@@ -59,8 +59,8 @@ def test_every_check_reports_on_an_empty_host(
     run = ctl("doctor", "--json")
     assert run.status == 1
     assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS]
-    assert all(set(row) == {"name", "state", "message", "advice"} for row in run.json["checks"])
-    assert run.json["checks"][0]["state"] == "problem"
+    assert all(set(row) == {"name", "state", "message", "advice", "code", "since"} for row in run.json["checks"])
+    assert (run.json["checks"][0]["state"], run.json["checks"][0]["code"]) == ("problem", "doctor_daemon")
     assert run.json["checks"][0]["advice"] == "Create or join a cluster first: see configuration"
     text = ctl("doctor")
     assert (text.status, text.err) == (1, "")
@@ -165,7 +165,11 @@ def test_expiring_certificate(node: ServedNode, monkeypatch: pytest.MonkeyPatch,
     monkeypatch.setattr(certificate_renewal, "read_certificates", lambda client: (made(), {}))
     monkeypatch.setattr(certificate_renewal.certificates, "days_left", lambda certificate, now: left)
     found = NodeFacts(CommandContext({}, {**OPTIONS, "socket": node.path}))
-    assert certificates.certificates(found) == ("problem", f"the certificate of hp1 {said}", "clusterctl updatecerts")
+    assert certificates.certificates(found)[:3] == (
+        "problem",
+        f"the certificate of hp1 {said}",
+        "clusterctl updatecerts",
+    )
 
 
 def test_address_of_another_host(tmp_path: Path):

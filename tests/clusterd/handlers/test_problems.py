@@ -194,15 +194,20 @@ def test_report_fits_a_status_value():
     report = NodeReport(
         tuple(FailedLink(1, peer, "x" * 500) for peer in range(500)),
         tuple(f"{'z' * 500}{number}" for number in range(50)),
-        tuple(problems.warning("firewall", 1, f"{'y' * 500}{number}", "z" * 100) for number in range(500)),
+        tuple(
+            problems.warning("firewall", 1, f"{'y' * 500}{number}", "z" * 100, code="link_filtered")
+            for number in range(500)
+        ),
+        onsets={f"{'k' * 35}/{number}": 1800000000.123 for number in range(500)},
     )
     assert len(report.encode()) < 32 << 10
-    assert NodeReport.decode(report.encode()).links[0] == FailedLink(1, 0, "x" * 200)
+    assert NodeReport.decode(report.encode()).links[0] == FailedLink(1, 0, "x" * 150)
 
 
 def test_worst_first_without_duplicates():
-    clock, disk = problems.warning("clocks", 1, "clock", None), problems.error("disk space", 3, "disk", None)
-    link = problems.warning("links", None, "link", None)
+    clock = problems.warning("clocks", 1, "clock", None, code="clock_wrong")
+    disk = problems.error("disk space", 3, "disk", None, code="disk_space_low")
+    link = problems.warning("links", None, "link", None, code="link_down")
     assert texts(problems.sort_problems([clock, link, disk, link])) == ["disk", "link", "clock"]
 
 

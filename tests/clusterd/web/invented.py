@@ -102,6 +102,8 @@ class InventedCluster(FakeBackend):
                     None,
                     f"link 1 between hp1 and hp{self.count} is down: no response for 0.3 s",
                     "clusterctl check-network",
+                    code="link_down",
+                    since=1e9,
                 )
             )
         return {**found, "verdict": verdict, "problems": problems}

@@ -102,7 +102,16 @@ STATUS = {
     "store": STORE,
     "build": Word("compiled|interpreted"),
     "verdict": STR,
-    "problems": [{"severity": Word("error|warning"), "node": Maybe(INT), "text": STR, "fix": Maybe(STR)}],
+    "problems": [
+        {
+            "severity": Word("error|warning"),
+            "node": Maybe(INT),
+            "text": STR,
+            "fix": Maybe(STR),
+            "code": STR,
+            "since": FLOAT,
+        }
+    ],
     "loop": LOOP,
 }
 LINK = {

@@ -1,0 +1,55 @@
+"""Records when each problem began, so that whoever reports a problem does not have to.
+
+A problem began when this node first noticed it. The members publish these times and adopt each other's, so that all
+show the same one, even after a restart.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+from clusterd.control.responses.status import Problem
+
+SAME_EVENT = 15.0
+"""Seconds within which all nodes notice a problem. The slowest check, that of the clocks, runs every ten seconds."""
+
+
+def _kind(problem: Problem) -> str:
+    return f"{problem['code']}/{problem['node'] or ''}"
+
+
+class Onsets:
+    """The times at which the problems of one list began. All times are Unix times."""
+
+    def __init__(self) -> None:
+        self._since: dict[tuple[str, str], float] = {}  # by kind and text
+
+    def date(self, found: Sequence[Problem], now: float) -> list[Problem]:
+        """Return the current problems, each with its `since`, and drop the times of those that have ended.
+
+        A problem that knows its own time keeps it. A problem whose text has changed is still the same problem.
+        """
+        keys = [(_kind(one), one["text"]) for one in found]
+        reworded = {key[0]: self._since[key] for key in sorted(self._since.keys() - set(keys))}
+        self._since = {
+            key: round(one["since"] or self._since.get(key) or reworded.get(key[0], now), 3)
+            for key, one in zip(keys, found, strict=True)
+        }
+        return [{**one, "since": self._since[key]} for key, one in zip(keys, found, strict=True)]
+
+    def by_kind(self) -> dict[str, float]:
+        """Return the times to publish: those of the problems that code and node identify."""
+        counts = Counter(kind for kind, _ in self._since)
+        return {kind: since for (kind, _), since in self._since.items() if counts[kind] == 1}
+
+    def adopt(self, published: Iterable[Mapping[str, float]], started: float) -> None:
+        """Adopt the earlier times of other members. started: when this daemon started.
+
+        A much earlier time is ignored if this node was running then: it comes from the other side of a split.
+        """
+        for times in published:
+            for key, own in self._since.items():
+                other = times.get(key[0], own)
+                if other < own and (other < started or own - other < SAME_EVENT):
+                    self._since[key] = other
