@@ -81,7 +81,7 @@ class RingSession:
         self.levels: dict[NodeId, int] = {}
         self.wanted_level = 1
         self.shown_marks: dict[NodeId, Mark] | None = None
-        self._raise_proposed = False
+        self._proposed_level = 0  # the highest level that this node has proposed in this configuration
         self.propose_head = wire.encode(primary.ring, wire.Propose(b""))
         self._store = context.store
         self._pending = context.pending
@@ -406,7 +406,7 @@ class RingSession:
 
     def send_proposal(self, pending: PendingWrite) -> None:
         """Propose a write. If it needs a higher store level, it is not sent until that level has been proposed."""
-        if pending.operation.level > self._store.state.limits.level and not self._raise_proposed:
+        if pending.operation.level > max(self._store.state.limits.level, self._proposed_level):
             return
         pending.sent_in = self.primary.ring
         self._events.append(Multicast(self.propose_head + pending.encoded))
@@ -443,15 +443,14 @@ class RingSession:
         return bool(nodes) and nodes <= self.levels.keys() and min(self.levels.values()) >= level
 
     def _raise_level(self) -> None:
-        """Propose the wanted store level once, before any write that requires it."""
+        """Propose each wanted store level once, before any write that requires it."""
         level = self.wanted_level
         if (
-            self._raise_proposed
-            or level <= self._store.state.limits.level
+            level <= max(self._store.state.limits.level, self._proposed_level)
             or not self._may_propose
             or not self.can_raise_level(level)
         ):
             return
-        self._raise_proposed = True
+        self._proposed_level = level
         ident = hashlib.sha256(f"level {level} on {self.primary.ring}".encode()).digest()[:ID_BYTES]
         self._send(wire.Propose(Operation(ident, Kind.RAISE, data=bytes((level,)), writer=self.me).encode()))

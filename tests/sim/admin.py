@@ -419,6 +419,12 @@ class Administrator:
         draft.totem.set("token", str(timeout_ms))
         return self._propose(host, draft, "token")
 
+    def set_up_arbiter(self, host: SimulatedHost) -> Change:
+        """Add the quorum device of the plan to a configuration that lacks it."""
+        draft = self._draft(host)
+        draft.quorum.items += Draft(self._recipe.text, 0).quorum.sections("device")
+        return self._propose(host, draft, "device-votes")
+
     def add_node(self, host: SimulatedHost, node: NodeId) -> Change:
         """List `node` on `host`. Once the change is active, copy its files and start it."""
         draft = self._draft(host)

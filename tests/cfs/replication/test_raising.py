@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cfs.limits import DEVICE_LEVEL
 from cfs.tree.operations import Flag, Kind
 from tests.cfs.building import mkdir, op, put
 from tests.cfs.cluster import Cluster
@@ -35,6 +36,17 @@ def test_first_use_raises_the_level() -> None:
     assert attempt.result.ok
     assert [level(cluster, n) for n in (1, 2, 3)] == [2, 2, 2]
     cluster.finish()
+
+
+def test_level_is_raised_twice_in_one_ring() -> None:
+    """A mount needs one level, and an arbiter that is set up later needs the next."""
+    cluster = settled()
+    write_transaction(cluster, 2)
+    cluster.run(0.5)
+    cluster.replica(2).request_level(DEVICE_LEVEL, cluster.now)
+    cluster.put(2, "a")
+    cluster.run(0.5)
+    assert [level(cluster, n) for n in (1, 2, 3)] == [DEVICE_LEVEL] * 3
 
 
 def test_old_node_prevents_a_higher_level() -> None:

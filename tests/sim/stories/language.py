@@ -276,6 +276,22 @@ class StoryCluster(Queries):
         """Change totem.token, reload on node `at`, and wait until the change is active there."""
         self._wait_done(self.stage.administrator.set_token(self._host(at), timeout_ms))
 
+    def postpone_arbiter(self) -> None:
+        """Give all nodes a configuration without the quorum device. They must be stopped."""
+        draft = Draft(self.stage.administrator.text(), 1)
+        draft.quorum.items = [item for item in draft.quorum.items if isinstance(item, tuple)]
+        for node in draft.nodes:
+            self._host(node).storage.files[CONFIG] = draft.text()
+
+    def set_up_arbiter(self, at: NodeId) -> None:
+        """Add the quorum device after `postpone_arbiter`, and wait until the change is active on node `at`."""
+        self._wait_done(self.stage.administrator.set_up_arbiter(self._host(at)))
+
+    def mount(self, *nodes: NodeId) -> None:
+        """Request the store level that a mounted tree needs."""
+        for node in nodes:
+            self._request(node, lambda running, now: running.request_level(now))
+
     def unplug(self, *nodes: NodeId) -> None:
         """Cut nodes off from the network that `move` changes to."""
         links = self.stage.plan.links
