@@ -15,6 +15,7 @@ Times are CLOCK_BOOTTIME seconds. Beats from an older ring never count: call `cl
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from transport.ids import NodeId
@@ -100,6 +101,10 @@ class VerdictLease:
         if not self.others:
             return math.inf
         return min(min(self._beats.get(peer, -math.inf) for peer in self.others), now) + self.length
+
+    def all_answer(self, peers: Iterable[NodeId], now: float) -> bool:
+        """Return True if all these peers have answered so recently that none can have formed a ring without us."""
+        return all(now < self._beats.get(peer, -math.inf) + self.length for peer in peers)
 
     def silent_members(self, now: float) -> tuple[list[NodeId], float | None]:
         """Return the members whose last beat is too old or missing, and the age of the newest of these beats.

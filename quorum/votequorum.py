@@ -413,6 +413,10 @@ class Votequorum(Service):
         """Return True if this node may act now."""
         return self._reported.quorate and now < self.lease_until(now)
 
+    def has_ring_lease(self, now: float) -> bool:
+        """Return True if no member can have left this ring unnoticed, whether the ring is quorate or not."""
+        return self._lease.all_answer((node for node in self._members if node != self.me), now)
+
     def would_be_quorate(self, votes: int) -> bool:
         """Return True if this many votes, plus those that the device casts, currently suffice for quorum."""
         e = self._electorate

@@ -52,8 +52,8 @@ class NodeDevice(Service):
         context, totem = self._context, config.transport.totem
         hold = 2 * (totem.token + totem.consensus)  # a ring delivers a message in this time, or a new one forms
         if self.client is None:
-            name = config.cluster_name
-            self.client = DeviceClient(context.me, name, config.device, hold, context.entropy, now, context.log)
+            name, lease = config.cluster_name, self._votequorum.has_ring_lease
+            self.client = DeviceClient(context.me, name, config.device, hold, lease, context.entropy, now, context.log)
             self.on_store_status(now)
         else:
             self.client.set_options(config.device, hold, now)

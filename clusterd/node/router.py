@@ -318,6 +318,8 @@ class Router:
             peers = tuple(peer for peer in peers if peer not in reporters)
         if self.votequorum.beat(peers, beat.sent_at, now):
             self._due_known = False
+        if self.device.client is not None:
+            self._pump_due |= self.device.client.on_lease(now)
 
     def _check_restored(self, now: float) -> None:
         """Stop this node if it was restored from a memory snapshot."""

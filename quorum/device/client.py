@@ -6,13 +6,16 @@ A vote counts for one ring and for a limited time (heartbeat.py). On a new ring 
 vote again. A witness also learns which members have the newest writes. It votes for others only after a vote has
 expired, so the vote survives a short disconnection. An arbiter that does not support this extension is a
 corosync-qnetd: it gets only what a real corosync-qdevice sends, and its vote ends with the connection.
+
+A witness takes a report for proof that the members are together. So it gets a ring only while this node has a lease on
+it: after a pause, the others may have left the ring and gone on writing.
 """
 
 from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Literal
@@ -128,9 +131,21 @@ class DeviceClient:
     """The connection of one node to its arbiter."""
 
     def __init__(
-        self, me: NodeId, cluster: str, options: DeviceOptions, hold: float, entropy: Entropy, now: float, log: Log
+        self,
+        me: NodeId,
+        cluster: str,
+        options: DeviceOptions,
+        hold: float,
+        has_lease: Callable[[float], bool],
+        entropy: Entropy,
+        now: float,
+        log: Log,
     ) -> None:
-        """hold: the seconds after which all members of the ring know that this node's vote has ended."""
+        """Create the client. It connects once the first ring has formed.
+
+        hold:      the seconds after which all members of the ring know that this node's vote has ended.
+        has_lease: returns True if, at this time, no member can have left the current ring unnoticed.
+        """
         self.me = me
         self.options = options
         self.events: deque[ClientEvent] = deque()
@@ -138,6 +153,7 @@ class DeviceClient:
         """The last event about the vote."""
         self._cluster = cluster
         self._hold = hold
+        self._has_lease = has_lease
         self._entropy = entropy
         self._log = RateLimitedLog(log)
         self._phase: Pause | Attempt | Session = Pause(math.inf)  # until the first ring has formed
@@ -272,6 +288,12 @@ class DeviceClient:
                 self._publish(now)
             self.reconnect("the settings of the quorum device have changed", now)
         self._report(now)
+
+    def on_lease(self, now: float) -> bool:
+        """Handle an answer of a member, which may have renewed the lease. Return True if there are new events."""
+        if self._reports.awaits_lease:
+            self._report(now)
+        return bool(self.events)
 
     def on_heuristics(self, passed: bool, now: float) -> None:
         """Handle the result of the commands that RunHeuristics has started."""
@@ -440,7 +462,8 @@ class DeviceClient:
 
     def _report(self, now: float) -> None:
         """Send everything that the arbiter does not know yet."""
-        while isinstance(self._phase, Session) and (message := self._reports.next_message()) is not None:
+        has_lease = self._has_lease(now)
+        while isinstance(self._phase, Session) and (message := self._reports.next_message(has_lease)) is not None:
             self._request(message, now)
 
     def _run_heuristics(self, now: float, regular: bool = False) -> None:

@@ -55,6 +55,8 @@ class Reports:
         self.membership = Membership()
         self.confirmation: RecoveryClaim | None = None
         """An operator's recovery that the next list of members contains."""
+        self.awaits_lease = False
+        """True if the list of members is due, and only the lease on the ring is missing."""
         self._config: _Config | None = None
         self._verdict: _Verdict | None = None
         self._sent = _Sent()
@@ -81,8 +83,11 @@ class Reports:
         """The ring in the last list of members on this connection. Votes are for this ring."""
         return self._sent.membership.ring if self._sent.membership is not None else NO_RING
 
-    def next_message(self) -> Message | None:
-        """Return the next message that is due, without its number, or None."""
+    def next_message(self, has_lease: bool) -> Message | None:
+        """Return the next message that is due, without its number, or None.
+
+        has_lease: no member can have left the ring unnoticed. Without it, a witness gets no list of members.
+        """
         sent, config, verdict, passed = self._sent, self._config, self._verdict, self.heuristics.passed
         if config is None:
             return None
@@ -91,7 +96,9 @@ class Reports:
             sent.config = config
             nodes = tuple(map(ListedNode, config.nodes))
             return Message(Kind.NODE_LIST, list_type=kind, config_version=config.version, nodes=nodes)
-        if self._membership_is_due():
+        is_due = self._membership_is_due()
+        self.awaits_lease = is_due and sent.witness and not has_lease
+        if is_due and not self.awaits_lease:
             return self._membership_message()
         if sent.membership is not None and passed is not None and passed != sent.passed:
             sent.passed = passed

@@ -18,6 +18,15 @@ MUTANTS: list[Mutant] = [
         harness="story:test_the_only_disk_with_the_newest_writes_is_replaced",
     ),
     Mutant(
+        "one-raise-per-ring",
+        "cfs/replication/ring_session.py",
+        "        self._proposed_level = level\n",
+        "        self._proposed_level = 255\n",
+        "L1",
+        "After a mount has raised the store's level, an arbiter that is set up in the same ring is useless.",
+        harness="story:test_an_arbiter_is_set_up_after_the_tree_was_mounted",
+    ),
+    Mutant(
         "less-than-half-continues",
         CHOICE,
         "            if 2 * votes_of(good, one) < total_votes(one):\n",

@@ -36,7 +36,7 @@ class Shell:
     def __init__(self, port: int, credentials: bytes, heuristics: HeuristicsOptions | None = None) -> None:
         loop = asyncio.get_running_loop()
         options = DeviceOptions(host="127.0.0.1", port=port, heuristics=heuristics or HeuristicsOptions())
-        self.client = DeviceClient(1, "test", options, 2.0, os.urandom, loop.time(), SilentLog())
+        self.client = DeviceClient(1, "test", options, 2.0, lambda _: True, os.urandom, loop.time(), SilentLog())
         self.files = {PATH: SimpleNamespace(data=credentials)}
         node: Any = SimpleNamespace(
             device=SimpleNamespace(client=self.client),

@@ -23,7 +23,7 @@ from quorum.device.arbiter import Arbiter
 from quorum.device.events import Close, SaveRecord, Send
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
 from quorum.device.wire import Kind, ListedNode, ListType, Message, decode, encode
-from tests.quorum.device.model_cluster import HEARTBEAT, RING_TIME, AbstractCluster, Broken
+from tests.quorum.device.model_cluster import HEARTBEAT, LEASE, RING_TIME, AbstractCluster, Broken
 from tests.quorum.device.model_nodes import Connection, Node, Ring
 from tests.quorum.device.model_store import proven
 from transport.core import SilentLog
@@ -65,6 +65,7 @@ class World(AbstractCluster):
         self.arbiter_returns = inf
         self.clients = 0
         self.disks_lost = 0
+        self.needs_lease = seed % 2 == 0  # nodes of version 0.3.0 report their ring without one
 
     # --- time --------------------------------------------------------------------------------------------------------
 
@@ -176,7 +177,7 @@ class World(AbstractCluster):
     def report(self, node: Node, connection: Connection) -> None:
         """Send a heartbeat when it is due, and the ring and its stores when they have changed."""
         ring = node.ring
-        if ring is not None:
+        if ring is not None and (not self.needs_lease or self.has_ring_lease(node, ring)):
             stores = self.stores_of(ring) if ring.is_complete and ring.primary is None else None
             good = tuple(each.good for each in stores.nodes) if stores else None
             if ring.primary is not None and node.reported and node.reported[0] == ring.id:
@@ -193,6 +194,9 @@ class World(AbstractCluster):
         if self.now >= node.next_echo:
             node.next_echo = self.now + HEARTBEAT
             self.request(node, connection, Message(Kind.ECHO_REQUEST))
+
+    def has_ring_lease(self, node: Node, ring: Ring) -> bool:
+        return all(self.now < node.beats.get(other, -inf) + LEASE for other in ring.members - {node.id})
 
     def stores_of(self, ring: Ring) -> Stores:
         disks = [(node, self.nodes[node].disk) for node in sorted(ring.members)]
@@ -299,6 +303,21 @@ class World(AbstractCluster):
             if node.connection is not None and (0, node.id) not in self.cuts:
                 node.connection, node.next_connect = None, self.now + TICK
 
+    def outlive_the_record(self) -> None:
+        """Pause half of the nodes until the others have written and died, and the arbiter has lost its record."""
+        paused = self.random.sample(sorted(self.nodes), self.total // 2)
+        self.log(f"{paused} are paused")
+        for node in paused:
+            self.nodes[node].paused_until = inf
+        self.run(4.0)
+        for node in sorted(self.nodes.keys() - paused):
+            self.kill(self.nodes[node])
+        self.stop_arbiter()
+        self.records, self.arbiter_returns = {}, self.now
+        for node in paused:
+            self.nodes[node].paused_until = 0.0
+        self.run(SETTLED)
+
     def expect_writes(self, seconds: float, when: str) -> None:
         known = len(self.acknowledged)
         self.run(seconds)
@@ -310,6 +329,8 @@ def run(seed: int, trace: bool = False) -> None:
     """Run one seed. Raises Broken, or any error of the core."""
     world = World(seed, trace)
     world.run(3.0)
+    if seed % 16 in (0, 1):
+        world.outlive_the_record()
     end = world.now + FAULTS
     while world.now < end:
         world.fail()

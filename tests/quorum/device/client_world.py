@@ -72,7 +72,8 @@ class ScriptedArbiter:
     def __init__(
         self, options: DeviceOptions = OPTIONS, witness: bool = True, delay: float = 0.0, log: Log | None = None
     ) -> None:
-        self.client = DeviceClient(1, "test", options, HOLD, lambda size: bytes(size), 0.0, log or SilentLog())
+        self.has_lease = True
+        self.client = DeviceClient(1, "test", options, HOLD, lambda _: self.has_lease, bytes, 0.0, log or SilentLog())
         self.witness, self.delay = witness, delay
         self.now = self.paused_until = 0.0
         self.received: list[Message] = []

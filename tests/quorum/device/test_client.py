@@ -72,6 +72,19 @@ def test_the_first_reports(witness: bool) -> None:
     assert world.kinds()[:5] == [Kind.PREINIT, Kind.STARTTLS, Kind.INIT, Kind.SET_OPTION, Kind.NODE_LIST]
 
 
+@pytest.mark.parametrize(("witness", "reported"), [(True, False), (False, True)])
+def test_a_witness_gets_the_members_only_with_a_lease(witness: bool, reported: bool) -> None:
+    """A corosync-qnetd keeps no record, and gets them at once, as from a real client."""
+    world = ScriptedArbiter(witness=witness)
+    world.has_lease = False
+    world.start()
+    assert (ListType.MEMBERSHIP in [message.list_type for message in world.received]) == reported
+    world.has_lease = True
+    world.client.on_lease(world.now)
+    world.run(0.001)
+    assert [message.list_type for message in world.received].count(ListType.MEMBERSHIP) == 1
+
+
 def test_a_witness_gets_the_members_only_with_their_stores() -> None:
     world = connected()
     world.kinds()

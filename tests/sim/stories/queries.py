@@ -41,6 +41,10 @@ class Queries:
         found = {(r.endpoint.srp.ring_id, tuple(sorted(self.ring(r.me)))) for h in self._up() if (r := h.node)}
         return [set(members) for _, members in sorted(found)]
 
+    def rings_at_arbiter(self) -> list[set[NodeId]]:
+        """Return the members of the rings that the connected nodes have reported to the arbiter."""
+        return [set(node.members) for one in self.arbiter.core.status().clusters for node in one.nodes if node.members]
+
     def rings_formed(self, node: NodeId) -> int:
         """Return how many rings this node has installed since it started."""
         return self._running(node).endpoint.srp.stats.rings

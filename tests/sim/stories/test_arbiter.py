@@ -124,6 +124,52 @@ def test_an_empty_arbiter_votes_for_no_half(story: Story) -> None:
     s.acked(2, "y")
 
 
+def outlive_the_record(s: StoryCluster) -> Call:
+    """Pause node 2 until node 1 has written and failed, and the arbiter has lost its record. Return the write."""
+    s.set_token(2000, at=1)  # long enough to reach the arbiter before the next ring forms
+    s.run(1.0)
+    s.stage.hosts[2].pause()
+    s.until(lambda: s.ring(1) == {1}, "a ring without node 2")
+    s.ready(1)
+    call = s.acked(1, "x")
+    s.power_off(1)
+    s.arbiter.replace()
+    return call
+
+
+def test_a_paused_node_does_not_continue_with_an_empty_arbiter(story: Story) -> None:
+    """Node 2 still knows the ring of both nodes. It learns only after reaching the arbiter that this ring has ended."""
+    s = with_arbiter(story)
+    call = outlive_the_record(s)
+    s.stage.hosts[2].resume()
+    nobody_continues(s, "the arbiter does not know this cluster")
+    s.formed(1)
+    assert s.on_disk(call) == {1, 2}
+
+
+def test_a_node_without_a_lease_reports_no_ring(story: Story) -> None:
+    """An arbiter of version 0.3.0 would take the report for proof that both nodes are together."""
+    s = with_arbiter(story)
+    outlive_the_record(s)
+    s.stage.hosts[2].resume()
+    s.until(lambda: bool(s.rings_at_arbiter()), "a report")
+    assert s.rings_at_arbiter() == [{2}]
+
+
+def test_an_arbiter_is_set_up_after_the_tree_was_mounted(story: Story) -> None:
+    """Each of the two needs a higher store level, and no new ring forms in between."""
+    s = story(2, device=True, device_votes=1, administered=("option",))
+    s.postpone_arbiter()
+    s.formed()
+    s.mount(1, 2)
+    s.run(0.5)
+    s.set_up_arbiter(at=1)
+    s.run(2.0)
+    s.power_off(2)
+    s.run(2.0)
+    s.acked(1, "x")
+
+
 def test_one_node_survives_a_restart_of_the_arbiter(story: Story) -> None:
     """The vote outlasts the connection, and the record shows who had it."""
     s = with_arbiter(story)
