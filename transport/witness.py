@@ -101,12 +101,21 @@ class WitnessRecord:
 class WitnessAnswer:
     """A witness's explanation of its vote.
 
-    wait: seconds until the arbiter decides again by itself; 0 if it waits for an event.
+    The arbiter sends it again whenever its record or the state of its disk changes.
+
+    record:     its record of the history that this node has reported; empty if it has none.
+    wait:       seconds until the arbiter decides again by itself; 0 if it waits for an event.
+    can_write:  its disk works. None if that is unknown: it has just started, or is of version 0.3.0.
+    has_record: `record` is on its disk, and is about that history. None for version 0.3.0.
+    origin:     the history that its record of this cluster is about, which may be another one; NO_RING without any.
     """
 
     reason: Reason
     record: WitnessRecord = field(default_factory=WitnessRecord)
     wait: float = 0.0
+    can_write: bool | None = None
+    has_record: bool | None = None
+    origin: RingId = NO_RING
 
 
 @dataclass(frozen=True, slots=True)

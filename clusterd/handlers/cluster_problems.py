@@ -161,6 +161,8 @@ class ClusterProblems:
         device = device_status(self._node, self._unix_time)
         if away := device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now())):
             found.append(away)
+        if unwritable := device_summary.disk_problem(device):
+            found.append(unwritable)
         client = self._node.device.client
         if client is not None and client.status().heuristics is False:
             found.append(device_summary.heuristics_problem(self._node.me, name_of))

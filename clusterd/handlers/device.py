@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from clusterd.control.responses.device import QuorumDevice, WitnessInfo
+from clusterd.control.responses.device import ArbiterRecord, QuorumDevice, WitnessInfo
 from clusterd.node.node import Node
 from quorum.device.types import ALGORITHM_NAMES
 from quorum.messages import Flag
@@ -71,4 +71,12 @@ def _witness(answer: WitnessAnswer | None) -> WitnessInfo | None:
     if answer is None:
         return None
     reason = None if answer.reason == Reason.VOTED else answer.reason.name.lower()
-    return {"holders": list(answer.record.holders), "reason": reason, "wait_s": answer.wait}
+    record: ArbiterRecord = {"origin": str(answer.origin), "era": answer.record.era, "ring": str(answer.record.ring)}
+    return {
+        "holders": list(answer.record.holders),
+        "reason": reason,
+        "wait_s": answer.wait,
+        "can_write": answer.can_write,
+        "has_record": answer.has_record,
+        "record": record if answer.has_record else None,
+    }

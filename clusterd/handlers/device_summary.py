@@ -135,6 +135,30 @@ def connection_problem(
     return warning(CHECK, me, text, fix, code="arbiter_unreachable")
 
 
+def cannot_write(device: QuorumDevice) -> bool:
+    """Return True if the arbiter reports that its disk does not work. A daemon of version 0.3.0 lacks the field."""
+    return device["witness"] is not None and device["witness"].get("can_write") is False
+
+
+def disk_problem(device: QuorumDevice | None) -> Problem | None:
+    """Return the problem if the arbiter cannot write to its disk."""
+    if device is None or not cannot_write(device):
+        return None
+    text = "the arbiter cannot write to its disk, so half of the nodes cannot get its vote"
+    return warning(CHECK, None, text, f"on {device['host']}: clusterd-qnetd status", code="arbiter_cannot_write")
+
+
+def describe_disk(device: QuorumDevice) -> str:
+    """Return the state of the arbiter's disk and record, or "" if it has not answered or keeps no record."""
+    witness = device["witness"]
+    if witness is None:
+        return ""
+    if witness.get("has_record") is None:
+        return "unknown until clusterd is updated there and on this node"
+    state = {True: "works", False: "cannot be written", None: "not probed yet"}[witness["can_write"]]
+    return f"{state}; has {'a' if witness['has_record'] else 'no'} record of this cluster"
+
+
 def heuristics_problem(me: int, name_of: Callable[[int], str]) -> Problem:
     text = f"{name_of(me)} failed the last heuristics, so the arbiter prefers other nodes after a split"
     return warning(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import time
 from collections.abc import Coroutine
 from typing import Any
@@ -12,15 +13,17 @@ from clusterd.client.errors import ClientError, Denied
 from clusterd.qnetd.connection import Connection
 from clusterd.qnetd.limits import Strangers
 from clusterd.qnetd.registry import Registry
-from clusterd.qnetd.state import RECORDS, StateDirectory, file_of
+from clusterd.qnetd.state import PROBE, RECORDS, StateDirectory, file_of
 from quorum.device.arbiter import Arbiter
 from quorum.device.clusters import MAX_MEMBERS
-from quorum.device.events import Close, Enroll, EnrollReply, SaveRecord, Send, StartTls
+from quorum.device.events import Close, Enroll, EnrollReply, ProbeDisk, SaveRecord, Send, StartTls
 from transport.core import Log
 from transport.io.alarm import Alarm, clock
 
 MAX_PER_CLUSTER = 2 * MAX_MEMBERS
 """Maximum number of connections with the key of one cluster. Each node may have an old one that has not ended yet."""
+PROBE_SIZE = 128
+"""Bytes that a probe writes: about as many as a record has."""
 
 
 class ArbiterServer:
@@ -41,6 +44,7 @@ class ArbiterServer:
         self._connections: dict[int, Connection] = {}
         self._strangers = Strangers()
         self._tasks = set[asyncio.Task[None]]()
+        self._pump()
 
     def new_connection(self) -> Connection:
         return Connection(next(self._numbers), self, self.registry.identity.context)
@@ -112,8 +116,10 @@ class ArbiterServer:
                         self._connections[client].start_tls(received)
                 case Close(client, reason):
                     self._close(client, reason)
-                case SaveRecord():
-                    self._start(self._save(event))
+                case SaveRecord(receipt, cluster, data):
+                    self._start(self._save(receipt, file_of(RECORDS, cluster), data))
+                case ProbeDisk(receipt):
+                    self._start(self._save(receipt, PROBE, os.urandom(PROBE_SIZE)))
                 case Enroll():
                     self._start(self._enroll(event))
         due = self.core.next_timeout()
@@ -131,13 +137,13 @@ class ArbiterServer:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _save(self, request: SaveRecord) -> None:
+    async def _save(self, receipt: int, name: str, data: bytes) -> None:
         error = None
         try:
-            await self._files.write_record(file_of(RECORDS, request.cluster), request.data)
+            await self._files.write_record(name, data)
         except OSError as failure:
             error = failure.strerror or str(failure)
-        self.core.on_saved(request.receipt, error, clock())
+        self.core.on_saved(receipt, error, clock())
         self._pump()
 
     async def _enroll(self, asked: Enroll) -> None:

@@ -4,8 +4,9 @@
     tokens           the digests of unused tokens (enrollment.py)
     clusters/NAME    the keys of a cluster (enrollment.py)
     records/NAME     the last vote for half of a cluster's data (quorum/device/arbiter.py)
+    records/disk.probe  written every 30 s, and never read (quorum/device/disk.py)
 
-All files but the first have a checksum. A damaged file counts as missing.
+All files but the first and the last have a checksum. A damaged file counts as missing.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from transport.core import Log
 from transport.io.files import read_state_file, write_durably
 
 IDENTITY, TOKENS, CLUSTERS, RECORDS = "identity.pem", "tokens", "clusters", "records"
+PROBE = f"{RECORDS}/disk.probe"
+"""In the folder of the records, so that it fails with them. Its suffix distinguishes it from a record."""
 _FOLDER_MODE = 0o700
 
 
@@ -53,11 +56,14 @@ class StateDirectory:
 
     async def write(self, name: str, content: bytes) -> None:
         """Replace a file with `content` and a checksum. Return once it is on disk. Raises OSError."""
-        await self.write_record(name, append_checksum(content))
+        await self._run(name, lambda: write_durably(self.path / name, append_checksum(content)))
 
     async def write_record(self, name: str, data: bytes) -> None:
-        """Replace a file with `data`, which already has a checksum. Return once it is on disk. Raises OSError."""
-        await self._run(name, lambda: write_durably(self.path / name, data))
+        """Replace a file with `data`, which already has a checksum. Return once it is on disk.
+
+        Raises OSError, which the core logs.
+        """
+        await asyncio.get_running_loop().run_in_executor(self._thread, write_durably, self.path / name, data)
 
     async def delete(self, name: str) -> None:
         """Delete a file if it exists. Raises OSError."""
@@ -69,10 +75,7 @@ class StateDirectory:
             await asyncio.get_running_loop().run_in_executor(self._thread, work)
         except OSError as error:
             if not self._failing:
-                self._log.error(
-                    f"state: cannot write {self.path / name}: {error.strerror or error}. "
-                    "Until this works, no half of a cluster gets the vote"
-                )
+                self._log.error(f"state: cannot write {self.path / name}: {error.strerror or error}")
             self._failing = True
             raise
         if self._failing:

@@ -24,7 +24,13 @@ def describe(core: ArbiterStatus, enrolled: dict[str, EnrolledCluster], port: in
     rows = []
     for name, cluster in sorted(enrolled.items()):
         rows.append({"name": name, "enrolled": cluster.since, **_cluster(active.get(name), lambda then: then + offset)})
-    return {"time": time.time(), "port": port, "connections": core.connections, "clusters": rows}
+    return {
+        "time": time.time(),
+        "port": port,
+        "connections": core.connections,
+        "disk_error": core.disk_error or None,
+        "clusters": rows,
+    }
 
 
 def _cluster(cluster: ClusterStatus | None, unix: Callable[[float], float]) -> dict[str, Any]:

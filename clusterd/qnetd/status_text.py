@@ -15,13 +15,17 @@ from quorum.device.status import EXPLANATIONS
 from transport.witness import Reason
 
 _HEAD = ("Node", "Address", "Since", "Together with", "Vote")
+_WITHOUT_DISK = (
+    "No half of a cluster gets the vote until the disk works again. Free some space, or check the kernel's log.\n"
+    "If the file system was mounted again, run: systemctl restart clusterd-qnetd"
+)
 
 
 def render(answer: Mapping[str, Any]) -> str:
-    clusters = answer["clusters"]
-    if not clusters:
-        return "No cluster uses this arbiter yet. To set one up, run: clusterd-qnetd invite"
-    return "\n\n".join("\n".join(_cluster(cluster, answer["time"])) for cluster in clusters)
+    parts = ["\n".join(_cluster(cluster, answer["time"])) for cluster in answer["clusters"]]
+    if error := answer.get("disk_error"):  # a service of version 0.3.0 may still be running
+        parts.insert(0, f"{_bold(f'This arbiter cannot write to its disk: {error}')}\n{_WITHOUT_DISK}")
+    return "\n\n".join(parts) or "No cluster uses this arbiter yet. To set one up, run: clusterd-qnetd invite"
 
 
 def _cluster(cluster: Mapping[str, Any], now: float) -> list[str]:

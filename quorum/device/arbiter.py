@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from quorum.device.clusters import Clusters
+from quorum.device.disk import Disk
 from quorum.device.events import Close, EnrollReply, Event
 from quorum.device.session import Session
 from quorum.device.status import ArbiterStatus
@@ -24,7 +25,7 @@ MAX_CONNECTIONS = 2000
 class Arbiter:
     """Tracks the connections and passes their input to them."""
 
-    __slots__ = ("_clusters", "_due", "_events", "_log", "_sessions")
+    __slots__ = ("_clusters", "_disk", "_due", "_events", "_log", "_sessions")
 
     def __init__(self, records: Mapping[str, bytes], now: float, log: Log, restarted: bool = True) -> None:
         """records:   the content of the record files, by cluster.
@@ -32,9 +33,10 @@ class Arbiter:
         """
         self._events: deque[Event] = deque()
         self._log = RateLimitedLog(log)
-        self._clusters = Clusters(records, now if restarted else None, self._events, log)
+        self._disk = Disk(self._events, self._log, now)
+        self._clusters = Clusters(records, now if restarted else None, self._disk, self._events, log)
         self._sessions: dict[int, Session] = {}
-        self._due = math.inf  # no deadline is earlier, so most messages need not look at all connections
+        self._due = self._disk.next_timeout()  # none is earlier, so most messages need not look at all connections
 
     def on_connected(self, client: int, address: str, now: float) -> None:
         """client: a number that no open connection has."""
@@ -68,7 +70,7 @@ class Arbiter:
             self._after(session)
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> None:
-        """The write of a record has ended. error: None if the record is on disk."""
+        """Handle the end of a write: of a record, or a probe. error: None if the data is on disk."""
         self._advance(now)
         self._clusters.on_saved(receipt, error, now)
         self._find_next_deadline()
@@ -90,7 +92,7 @@ class Arbiter:
         self._advance(now)
 
     def status(self) -> ArbiterStatus:
-        return ArbiterStatus(len(self._sessions), self._clusters.status())
+        return ArbiterStatus(len(self._sessions), self._clusters.status(), self._disk.error)
 
     def _advance(self, now: float) -> None:
         """Process the deadlines that have passed, before any other input.
@@ -109,7 +111,7 @@ class Arbiter:
 
     def _after(self, session: Session) -> None:
         """Note the deadlines that this session's input may have changed, and forget the session if it has ended."""
-        self._due = min(self._due, session.next_timeout())
+        self._due = min(self._due, session.next_timeout(), self._disk.next_timeout())
         if not session.is_open:
             del self._sessions[session.client]
 

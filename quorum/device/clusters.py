@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
-from itertools import count
 
 from quorum.device.cluster import Cluster, Member
+from quorum.device.disk import Disk
 from quorum.device.events import Event
 from quorum.device.ffsplit import EvenSplit
 from quorum.device.lms import LastNodeStanding, LastPartStanding
@@ -38,14 +38,16 @@ class Clusters:
     because it remembers who had the vote.
     """
 
-    __slots__ = ("_events", "_log", "_receipts", "_rules", "_started_at", "_witnessed")
+    __slots__ = ("_disk", "_events", "_log", "_rules", "_started_at", "_witnessed")
 
-    def __init__(self, records: Mapping[str, bytes], started_at: float | None, events: deque[Event], log: Log) -> None:
+    def __init__(
+        self, records: Mapping[str, bytes], started_at: float | None, disk: Disk, events: deque[Event], log: Log
+    ) -> None:
         """started_at: the time of the restart, or None if no earlier process can have voted."""
         self._events = events
         self._log = log
         self._started_at = started_at
-        self._receipts = count(1)
+        self._disk = disk
         self._rules: dict[str, VotingRule] = {}
         self._witnessed: dict[str, WitnessedVotes] = {}
         for name, data in sorted(records.items()):
@@ -85,13 +87,19 @@ class Clusters:
             del self._rules[rule.cluster.name]
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> None:
+        self._disk.on_saved(receipt, error, now)
         for rule in self._witnessed.values():
             rule.on_saved(receipt, error, now)
+            rule.report_disk(now)
 
     def next_timeout(self) -> float | None:
-        return earliest(*(rule.next_timeout() for rule in self._rules.values()))
+        return earliest(self._disk.next_timeout(), *(rule.next_timeout() for rule in self._rules.values()))
 
     def handle_timeout(self, now: float) -> None:
+        if now >= self._disk.next_timeout():
+            self._disk.handle_timeout(now)
+            for witnessed in self._witnessed.values():
+                witnessed.report_disk(now)
         for rule in self._rules.values():
             timeout = rule.next_timeout()
             if timeout is not None and now >= timeout:
@@ -112,7 +120,7 @@ class Clusters:
         return RULES[algorithm](Cluster(name, self._events)) if len(self._rules) < MAX_CLUSTERS else None
 
     def _add_witnessed(self, name: str, stored: ClusterRecord | None) -> WitnessedVotes:
-        file = RecordFile(name, stored, self._events, self._receipts)
+        file = RecordFile(name, stored, self._disk)
         rule = WitnessedVotes(Cluster(name, self._events), file, self._started_at, RateLimitedLog(self._log))
         self._witnessed[name] = rule
         return rule

@@ -45,6 +45,13 @@ class SaveRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class ProbeDisk:
+    """Write a small file in the same way as a record, but apart from them. Pass the result to `Arbiter.on_saved`."""
+
+    receipt: int
+
+
+@dataclass(frozen=True, slots=True)
 class Enroll:
     """A request for a certificate. Answer it with `Arbiter.answer_enrollment`.
 
@@ -74,4 +81,4 @@ class EnrollReply:
     refusal: str = ""
 
 
-Event = Send | StartTls | Close | SaveRecord | Enroll
+Event = Send | StartTls | Close | SaveRecord | ProbeDisk | Enroll

@@ -7,11 +7,13 @@ from itertools import pairwise
 from quorum.device.types import WitnessOffer
 from transport.codec import Reader, Writer
 from transport.errors import WireError
-from transport.ids import RingId
+from transport.ids import NO_RING, RingId
 from transport.witness import Reason, Stores, StoreStanding, WitnessAnswer, WitnessRecord
 
 MAX_NODES = 1024
 """The maximum number of nodes in a list."""
+_FACTS: dict[bool | None, int] = {None: 0, True: 1, False: 2}
+"""The encoding of a fact that may be unknown."""
 
 
 def encode_ring(ring: RingId) -> bytes:
@@ -74,6 +76,8 @@ def write_answer(writer: Writer, answer: WitnessAnswer) -> None:
     writer.u8(answer.reason).u32(record.era).raw(encode_ring(record.ring)).u16(len(record.holders))
     write_numbers(writer, record.holders)
     writer.u32(round(answer.wait * 1000))
+    if answer.has_record is not None:
+        writer.u8(_FACTS[answer.can_write]).u8(_FACTS[answer.has_record]).raw(encode_ring(answer.origin))
 
 
 def read_answer(reader: Reader) -> WitnessAnswer:
@@ -82,9 +86,15 @@ def read_answer(reader: Reader) -> WitnessAnswer:
         raise WireError(f"too many holders: {count} (maximum {MAX_NODES})")
     holders = tuple(reader.u16() for _ in range(count))
     wait = reader.u32() / 1000
+    disk = (_read_fact(reader), _read_fact(reader), read_ring(reader)) if reader.left else (None, None, NO_RING)
     reader.rest()  # later versions may add fields
     known = Reason(reason) if reason in frozenset(Reason) else Reason.UNKNOWN
-    return WitnessAnswer(known, WitnessRecord(era, ring, holders), wait)
+    return WitnessAnswer(known, WitnessRecord(era, ring, holders), wait, *disk)
+
+
+def _read_fact(reader: Reader) -> bool | None:
+    value = reader.u8()
+    return next((fact for fact, number in _FACTS.items() if number == value), None)
 
 
 def read_release(_reader: Reader) -> bool:

@@ -8,11 +8,9 @@ Later versions may append fields before the checksum.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterator
 from dataclasses import dataclass
 
-from quorum.device.events import Event, SaveRecord
+from quorum.device.disk import Disk
 from quorum.device.extension import MAX_NODES, encode_ring, read_ring
 from transport.checksum import append_checksum, strip_checksum
 from transport.codec import Reader, Writer
@@ -76,36 +74,38 @@ def _read_count(reader: Reader) -> int:
 class RecordFile:
     """The record file of one cluster. Only one write is in progress at any time.
 
-    receipts: the numbers of all writes, shared by all clusters.
     stored:   the record on disk, or None.
     error:    the reason why the last write failed, or "".
     retry_at: the time of the next attempt after a failure, or None.
     """
 
-    __slots__ = ("_cluster", "_events", "_receipt", "_receipts", "_saving", "error", "retry_at", "stored")
+    __slots__ = ("_cluster", "_disk", "_is_retrying", "_receipt", "_saving", "error", "retry_at", "stored")
 
-    def __init__(
-        self, cluster: str, stored: ClusterRecord | None, events: deque[Event], receipts: Iterator[int]
-    ) -> None:
+    def __init__(self, cluster: str, stored: ClusterRecord | None, disk: Disk) -> None:
         self._cluster = cluster
-        self._events = events
-        self._receipts = receipts
+        self._disk = disk
+        self._is_retrying = False  # the write in progress follows one that has failed
         self._receipt = 0
         self._saving: ClusterRecord | None = None
         self.stored = stored
         self.error = ""
         self.retry_at: float | None = None
 
+    @property
+    def can_write(self) -> bool | None:
+        """True if the next write will probably succeed in time; None until the disk has been probed."""
+        return False if self.retry_at is not None or self._is_retrying else self._disk.works
+
     def witness(self, origin: RingId) -> WitnessRecord | None:
         """Return the stored record for the data with this origin, or None."""
         return self.stored.witness if self.stored is not None and self.stored.origin == origin else None
 
-    def save(self, record: ClusterRecord) -> None:
+    def save(self, record: ClusterRecord, now: float) -> None:
         """Write the record, unless another write is in progress or has just failed."""
         if self._saving is None and self.retry_at is None:
+            self._is_retrying = bool(self.error)
             self._saving, self.error = record, ""
-            self._receipt = next(self._receipts)
-            self._events.append(SaveRecord(self._receipt, self._cluster, record.encode()))
+            self._receipt = self._disk.save(self._cluster, record.encode(), now)
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> bool:
         """A write has ended. Return False if the receipt is unknown."""
@@ -113,7 +113,7 @@ class RecordFile:
             return False
         if error is None:
             self.stored = self._saving
-        self._saving = None
+        self._saving, self._is_retrying = None, False
         self.error = error or ""
         self.retry_at = None if error is None else now + SAVE_AGAIN
         return True

@@ -76,7 +76,12 @@ class ClusterStatus:
 
 @dataclass(frozen=True, slots=True)
 class ArbiterStatus:
-    """connections: all open connections, including those that belong to no cluster yet."""
+    """The whole arbiter.
+
+    connections: all open connections, including those that belong to no cluster yet.
+    disk_error:  the reason why it cannot write, or "".
+    """
 
     connections: int
     clusters: tuple[ClusterStatus, ...]
+    disk_error: str = ""

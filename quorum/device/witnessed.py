@@ -9,7 +9,7 @@ The algorithm determines only the device's number of votes, which the nodes coun
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 
 from quorum.device.cluster import Cluster, Member, RingReport
@@ -121,7 +121,7 @@ class WitnessedVotes(VotingRule):
             member.voted_ring, member.answer = NO_RING, None
         self._decide(now, member)
         if member.stores is not None and member.answer is None:
-            member.answer = WitnessAnswer(Reason.WAITING, self.file.witness(member.stores.origin) or WitnessRecord())
+            member.answer = self._explain(Reason.WAITING, member.stores.origin)
         return self._vote_of(member)
 
     def on_heuristics(self, member: Member, now: float) -> Vote:
@@ -158,12 +158,21 @@ class WitnessedVotes(VotingRule):
         self._continue_recovery(now)
         self._decide(now)
 
+    def report_disk(self, now: float) -> None:
+        """Send the record and the state of the disk to the members that do not know them yet."""
+        if self.waiting_for is not None:  # the disk may be the reason
+            self._decide(now)
+        for member in self.cluster.members.values():
+            if (known := member.answer) is not None and member.stores is not None:
+                self._update_answer(member, self._explain(known.reason, member.stores.origin, known.wait), now)
+
     def next_timeout(self) -> float | None:
         return earliest(self.waiting_until, self.file.retry_at)
 
     def handle_timeout(self, now: float) -> None:
         self.file.handle_timeout(now)
         self._decide(now)
+        self.report_disk(now)
 
     def _warn_about_other_data(self, member: Member, stores: Stores, now: float) -> None:
         """Log the likely reason if the nodes of one cluster have stores with different histories."""
@@ -195,7 +204,7 @@ class WitnessedVotes(VotingRule):
         self._log.warning(
             f"arbiter: an operator made the data of node {recovery.node} in cluster {self.cluster.name} authoritative"
         )
-        self.file.save(self._recovery.record)  # an earlier failure says nothing about this attempt
+        self.file.save(self._recovery.record, now)  # an earlier failure says nothing about this attempt
         self._continue_recovery(now)
         return True
 
@@ -210,7 +219,7 @@ class WitnessedVotes(VotingRule):
             return
         is_stored = self.file.stored == waiting.record
         if not is_stored and not self.file.error:
-            self.file.save(waiting.record)
+            self.file.save(waiting.record, now)
             return
         self._recovery = None
         member = waiting.member
@@ -223,7 +232,7 @@ class WitnessedVotes(VotingRule):
                 list_type=ListType.MEMBERSHIP,
                 ring=member.ring,
                 vote=Vote.WAIT_FOR_REPLY,
-                answer=WitnessAnswer(reason, self.file.stored.witness if self.file.stored else WitnessRecord()),
+                answer=self._explain(reason, waiting.record.origin),
             ),
         )
 
@@ -256,11 +265,11 @@ class WitnessedVotes(VotingRule):
         record = self._record(stores.origin, part.judgment.record or WitnessRecord())
         may_record = self.file.witness(stores.origin) is not None or part.is_reported_by_majority()
         if record != self.file.stored and self._recovery is None and may_record:
-            self.file.save(record)
+            self.file.save(record, now)
         if not part.is_majority and self.file.witness(stores.origin) != record.witness:
             if self.file.error and not has_vote:
                 self._answer(stores, part.members, Vote.NACK, Reason.DISK_FAILED, now, replying)
-            self.waiting_for = Reason.DISK_FAILED if self.file.error else Reason.WAITING
+            self.waiting_for = Reason.DISK_FAILED if self.file.can_write is False else Reason.WAITING
             self._explain_delay(part, now)
             return
         if part.is_majority:
@@ -359,7 +368,7 @@ class WitnessedVotes(VotingRule):
         self, stores: Stores, members: list[Member], vote: Vote, reason: Reason, now: float, replying: Member | None
     ) -> None:
         """Send the vote for this ring to the members that do not know it yet."""
-        answer = WitnessAnswer(reason, self.file.witness(stores.origin) or WitnessRecord())
+        answer = self._explain(reason, stores.origin)
         known = {(each.voted_ring, each.vote, each.answer.reason) for each in members if each.answer}
         news = [each for each in members if (each.voted_ring, each.vote, each.answer) != (stores.ring, vote, answer)]
         for member in news:
@@ -377,10 +386,22 @@ class WitnessedVotes(VotingRule):
     def _explain_delay(self, part: Part, now: float) -> None:
         """Let the replies to the members explain why there is no vote yet."""
         wait = 0.0 if self.waiting_until is None else self.waiting_until - now
-        record = self.file.witness(part.stores.origin) or WitnessRecord()
+        answer = self._explain(self.waiting_for or Reason.WAITING, part.stores.origin, wait)
         for member in part.members:
             if member.voted_ring != part.stores.ring:
-                member.answer = WitnessAnswer(self.waiting_for or Reason.WAITING, record, wait)
+                self._update_answer(member, answer, now)
+
+    def _explain(self, reason: Reason, origin: RingId, wait: float = 0.0) -> WitnessAnswer:
+        """Return the answer for a node whose data has this origin."""
+        record, stored = self.file.witness(origin), self.file.stored
+        recorded = NO_RING if stored is None else stored.origin
+        return WitnessAnswer(reason, record or WitnessRecord(), wait, self.file.can_write, record is not None, recorded)
+
+    def _update_answer(self, member: Member, answer: WitnessAnswer, now: float) -> None:
+        """Set a member's answer without a new vote. Send it if the record or the state of the disk has changed."""
+        old, member.answer = member.answer, answer
+        if old is not None and replace(old, reason=answer.reason, wait=answer.wait) != answer:
+            self.cluster.send_vote(member, Vote.NO_CHANGE, now, answer)
 
 
 def _is_about(stores: Stores, member: Member) -> bool:

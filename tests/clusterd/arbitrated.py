@@ -30,6 +30,7 @@ class ArbitratedCluster(MemoryCluster):
         self.unreachable: set[int] = set()
         self.records: dict[str, bytes] = {}
         self._clients: dict[int, int] = {}  # node -> the number of its open connection
+        self.arbiter_disk_error: str | None = None
         self._numbers = 0
         self._timer = float("inf")
         self.now = 1000.0
@@ -125,17 +126,18 @@ class ArbitratedCluster(MemoryCluster):
                 case arbiter_events.Close(number, reason):
                     for n in [n for n, open_one in self._clients.items() if open_one == number]:
                         self._reset(n, reason)
-                case arbiter_events.SaveRecord():
+                case arbiter_events.SaveRecord() | arbiter_events.ProbeDisk():
                     self.schedule(self.now + FSYNC, lambda event=event: self._save(event))  # type: ignore[misc]
         due = arbiter.next_timeout()
         if due is not None and due < self._timer:
             self._timer = due
             self.schedule(max(due, self.now), self._on_timer)
 
-    def _save(self, event: arbiter_events.SaveRecord) -> None:
+    def _save(self, event: arbiter_events.SaveRecord | arbiter_events.ProbeDisk) -> None:
         if self.arbiter is not None:
-            self.records[event.cluster] = event.data
-            self.arbiter.on_saved(event.receipt, None, self.now)
+            if isinstance(event, arbiter_events.SaveRecord) and self.arbiter_disk_error is None:
+                self.records[event.cluster] = event.data
+            self.arbiter.on_saved(event.receipt, self.arbiter_disk_error, self.now)
             self._pump_arbiter()
 
     def _on_timer(self) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorum.device.arbiter import Arbiter
-from quorum.device.events import Enroll, EnrollReply, SaveRecord, StartTls
+from quorum.device.events import Enroll, EnrollReply, ProbeDisk, SaveRecord, StartTls
 from quorum.device.types import TieBreaker, TieMode, WitnessOffer
 from quorum.device.wire import Kind, ListedNode, ListType, Message, encode
 from tests.fuzz.draws import Draws
@@ -48,7 +48,7 @@ def arbiter(data: bytes) -> None:
     for client in range(CLIENTS):
         _connect(core, client, "a", now)
         core.receive(client, encode(_message(draw, client, habits, Kind.INIT)), now)
-    saving: list[SaveRecord] = []
+    saving: list[SaveRecord | ProbeDisk] = []
     for _ in range(MAX_STEPS):
         if not draw.more:
             break
@@ -66,7 +66,8 @@ def arbiter(data: bytes) -> None:
             case 3 | 4 if saving:
                 save = saving.pop()
                 core.on_saved(save.receipt, draw.of((None, None, None, "disk full")), now)
-                core = Arbiter({save.cluster: save.data}, now, SilentLog()) if draw.byte() < 16 else core
+                if draw.byte() < 16 and isinstance(save, SaveRecord):
+                    core = Arbiter({save.cluster: save.data}, now, SilentLog())
             case 5:
                 core.on_saved(draw.byte(), None, now)
                 core.answer_enrollment(client, EnrollReply(0.0, b"C", b"A", draw.of(("", "no"))), now)
@@ -83,14 +84,14 @@ def _connect(core: Arbiter, client: int, certified: str, now: float) -> None:
     core.on_secured(client, certified, now)
 
 
-def _events(core: Arbiter) -> list[SaveRecord]:
+def _events(core: Arbiter) -> list[SaveRecord | ProbeDisk]:
     saves = []
     for _ in range(MAX_EVENTS):
         event = core.next_event()
         if event is None:
             return saves
-        assert isinstance(event, StartTls | Enroll | SaveRecord) or event.client < CLIENTS
-        if isinstance(event, SaveRecord):
+        assert isinstance(event, StartTls | Enroll | SaveRecord | ProbeDisk) or event.client < CLIENTS
+        if isinstance(event, SaveRecord | ProbeDisk):
             saves.append(event)
     raise AssertionError("one message leads to endless events")
 

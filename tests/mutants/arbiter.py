@@ -111,4 +111,23 @@ MUTANTS: list[Mutant] = [
         "W6: a ring gets the vote while another one may still count it.",
         harness="test:quorum/device/test_witnessed.py",
     ),
+    Mutant(
+        "disk-probed-only-once",
+        "quorum/device/disk.py",
+        "            self._probe, self._probe_at = None, now + PROBE_INTERVAL\n",
+        "            self._probe, self._probe_at = None, inf\n",
+        "L1",
+        "The arbiter notices a failed disk only when half of the nodes need its vote.",
+        within=100,
+        harness="arbiter",
+    ),
+    Mutant(
+        "hung-disk-counts-as-working",
+        "quorum/device/disk.py",
+        "        self._writes[receipt] = now + WRITE_TIMEOUT\n",
+        "        self._writes[receipt] = now + 1e9\n",
+        "L1",
+        "A write that never ends is no failure, so the nodes rely on an arbiter that cannot vote for them.",
+        harness="test:quorum/device/test_disk.py",
+    ),
 ]

@@ -176,7 +176,7 @@ def _draw_fault(
             where = tuple(sorted(shuffled[: random.randint(1, len(nodes))]))
             amount = {"device-slow": random.choice((0.05, 0.3, 1.0))}.get(kind, float(random.random() < 0.5))
         case "device-disk":
-            amount = float(random.random() < 0.5)
+            amount = float(int(3 * random.random()))  # full, broken or hung
         case "device-down" | "device-power" | "device-pause" | "device-lost":
             pass
         case "kill" | "leave" | "pause":

@@ -10,7 +10,14 @@ from rich.table import Table
 from rich.text import Text
 
 from clusterd.cli.render import BAD, GOOD, facts, new_table
-from clusterd.handlers.device_summary import describe_votes, missing_vote, needed_holders, setup_command
+from clusterd.handlers.device_summary import (
+    cannot_write,
+    describe_disk,
+    describe_votes,
+    missing_vote,
+    needed_holders,
+    setup_command,
+)
 from clusterd.handlers.wording import join_names
 
 if TYPE_CHECKING:
@@ -26,7 +33,7 @@ def render(answer: Status, device: QuorumDevice) -> RenderableType:
         return Text("corosync-qdevice casts the votes, which count only for programs written for corosync")
     if device["state"] == "off":
         return Text("no arbiter is configured, so nobody casts the votes of the quorum device", BAD)
-    holders = needed_holders(answer, device)
+    holders, disk = needed_holders(answer, device), describe_disk(device)
     return Group(
         facts(
             ("Arbiter", f"{device['host']}, port {device['port']}{_ARBITERS.get(device['arbiter'] or '', '')}"),
@@ -34,6 +41,7 @@ def render(answer: Status, device: QuorumDevice) -> RenderableType:
             *([("Fix", setup_command(device))] if device["state"] == "refused" else []),
             ("Vote", _vote(answer, device)),
             ("Votes", describe_votes(answer, device)),
+            *([("Disk", Text(disk, BAD if cannot_write(device) else ""))] if disk else []),
             ("Algorithm", f"{device['algorithm']}, tie-breaker {device['tie_breaker']}"),
             *([("Newest writes", f"only on {join_names(holders)}")] if holders else []),
         ),

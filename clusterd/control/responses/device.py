@@ -7,6 +7,18 @@ from typing import Literal
 from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
 
+class ArbiterRecord(TypedDict):
+    """Identifies the record on the arbiter's disk.
+
+    origin:    the ring in which the cluster's history began.
+    era, ring: half of the data gets the vote only if it has the writes since then.
+    """
+
+    origin: str
+    era: int
+    ring: str
+
+
 class WitnessInfo(TypedDict):
     """The arbiter's record.
 
@@ -14,11 +26,18 @@ class WitnessInfo(TypedDict):
     reason:  why the arbiter does not vote for this ring, as a key: no_holder, no_record, too_few, waiting, not_chosen,
              disk_failed, restarted, not_configured or unknown; None if it votes.
     wait_s:  seconds until the arbiter decides again by itself; 0.0 if it waits for an event.
+    can_write:  whether the arbiter's disk works. Half of the nodes get its vote only after a write.
+    has_record: whether it has a record of this cluster's history on its disk. Without one, they never get it.
+                Both are None if they are unknown: arbiters of version 0.3.0 do not report them.
+    record:     which record that is; None if there is none, or if that is unknown.
     """
 
     holders: list[int]
     reason: str | None
     wait_s: float
+    can_write: bool | None
+    has_record: bool | None
+    record: ArbiterRecord | None
 
 
 class QuorumDevice(TypedDict):

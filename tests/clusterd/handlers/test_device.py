@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from clusterd.handlers.device import device_column, device_status
-from clusterd.handlers.device_summary import connection_problem, join_connection_problems, summarize
+from clusterd.handlers.device_summary import connection_problem, describe_disk, join_connection_problems, summarize
+from quorum.device import disk
 from tests.clusterd.arbitrated import ArbitratedCluster
 from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster, config_text
@@ -24,7 +27,15 @@ def test_a_connected_device() -> None:
         "lowest",
     )
     assert (shown["state"], shown["arbiter"], shown["votes"], shown["casting"]) == ("connected", "clusterd", 1, True)
-    assert shown["witness"] == {"holders": [], "reason": None, "wait_s": 0.0}
+    ring = str(node.configuration and node.configuration.ring_id)
+    assert shown["witness"] == {
+        "holders": [],
+        "reason": None,
+        "wait_s": 0.0,
+        "can_write": True,
+        "has_record": True,
+        "record": {"origin": ring, "era": 0, "ring": ring},
+    }
     assert device_column(node) == {1: "A,V,NMW", 2: "A,V,NMW"}
 
 
@@ -99,3 +110,22 @@ def test_the_summary_names_what_may_fail() -> None:
     cluster.run(10.0)
     rows[1]["qdevice"] = device_column(node)[2]
     assert summarize(status) == "Quorate: 2 of 2 nodes and the arbiter. Any one of them may fail."
+
+
+def test_an_arbiter_that_cannot_write_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Like failed heuristics, it has no effect until a node fails."""
+    for name in ("PROBE_INTERVAL", "PROBE_AGAIN"):
+        monkeypatch.setattr(disk, name, 0.5)
+    cluster = ArbitratedCluster(2)
+    cluster.run(3.0)
+    views = views_of(cluster, cluster.hosts[2].node)
+    for error, fixes, shown in (
+        ("Read-only file system", ["on arbiter: clusterd-qnetd status"], "cannot be written"),
+        (None, [], "works"),
+    ):
+        cluster.arbiter_disk_error = error
+        cluster.run(0.6)
+        views.problems.update()
+        status = views.status()
+        assert [one["fix"] for one in status["problems"] if one["code"] == "arbiter_cannot_write"] == fixes
+        assert status["qdevice"] and describe_disk(status["qdevice"]) == f"{shown}; has a record of this cluster"

@@ -14,6 +14,7 @@ import pytest
 from clusterd.client import ClientError, Denied, NotFound
 from clusterd.qnetd.connection import MAX_UNSENT
 from clusterd.qnetd.limits import MAX_STRANGERS
+from clusterd.qnetd.status_text import render
 from clusterd.setup.arbiter_enrollment import enroll
 from quorum.device.frames import encode_frame
 from quorum.device.types import Algorithm, TieBreaker
@@ -186,9 +187,38 @@ def test_the_disk_fails(arbiter: RunningArbiter):
     arbiter.state.joinpath("clusters").rename(arbiter.folder / "moved")
     with pytest.raises(ClientError, match="cannot write to its disk"):
         enroll("127.0.0.1", arbiter.port, "prod", token, frozenset())
-    wait_until(lambda: any("no half of a cluster gets the vote" in line for line in arbiter.log()))
+    wait_until(lambda: any("state: cannot write" in line for line in arbiter.log()))
     (arbiter.folder / "moved").rename(arbiter.state / "clusters")
     enroll("127.0.0.1", arbiter.port, "prod", token, frozenset())
+
+
+@pytest.mark.full
+def test_a_failed_or_hanging_disk_is_noticed_while_nothing_else_is_written(arbiter: RunningArbiter):
+    """The service keeps answering, and notices the repair too."""
+    arbiter.stop()
+    records, hung = arbiter.state / "records", arbiter.folder / "hung"
+    program = f"""
+import os, time
+from quorum.device import disk
+disk.PROBE_INTERVAL = disk.PROBE_AGAIN = 0.05
+disk.WRITE_TIMEOUT = 1
+def fsync(_):
+    while os.path.exists({str(hung)!r}):
+        time.sleep(0.01)
+os.fsync = fsync
+{RUN}"""
+    arbiter.start("-c", program)
+    records.rename(arbiter.folder / "moved")
+    wait_until(lambda: arbiter.ask("status")["disk_error"] == "No such file or directory")
+    (arbiter.folder / "moved").rename(records)
+    wait_until(lambda: arbiter.ask("status")["disk_error"] is None)
+    hung.touch()
+    wait_until(lambda: "cannot write to its disk: a write takes more than 1 s" in render(arbiter.ask("status")))
+    hung.unlink()
+    wait_until(lambda: arbiter.ask("status")["disk_error"] is None)
+    arbiter.stop()
+    arbiter.start()  # the probe's file is not taken for a record
+    assert not any("unreadable" in line for line in arbiter.log())
 
 
 def test_the_end_of_tls_is_answered(arbiter: RunningArbiter):

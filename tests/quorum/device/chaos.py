@@ -8,7 +8,8 @@ record. Each seed checks that
 
 - Q1: at most one part of the cluster is quorate at any time,
 - S1: no primary opens without a write that was acknowledged,
-- L1: after all failures the cluster writes again, and then also after either half of it has died.
+- L1: after all failures the cluster writes again, and then also after either half of it has died. The nodes
+  learn if the arbiter's disk fails or recovers.
 """
 
 from __future__ import annotations
@@ -18,23 +19,27 @@ from collections.abc import Iterable
 from math import inf
 from multiprocessing import Pool
 from random import Random
+from typing import Literal
 
 from quorum.device.arbiter import Arbiter
-from quorum.device.events import Close, SaveRecord, Send
+from quorum.device.disk import PROBE_AGAIN, PROBE_INTERVAL, WRITE_TIMEOUT
+from quorum.device.events import Close, ProbeDisk, SaveRecord, Send
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
 from quorum.device.wire import Kind, ListedNode, ListType, Message, decode, encode
 from tests.quorum.device.model_cluster import HEARTBEAT, LEASE, RING_TIME, AbstractCluster, Broken
 from tests.quorum.device.model_nodes import Connection, Node, Ring
 from tests.quorum.device.model_store import proven
 from transport.core import SilentLog
-from transport.ids import NO_RING, RingId
-from transport.witness import Stores, StoreStanding
+from transport.ids import NO_RING, NodeId, RingId
+from transport.witness import Stores, StoreStanding, WitnessAnswer
 
 TICK = 0.1
 FAULTS = 12.0
 """Seconds with failures."""
 SETTLED = 8.0
 """Seconds after which the cluster must write again."""
+PROBED = 20
+"""One in so many seeds also runs for as long as the arbiter needs to notice a failure of its disk."""
 ORIGIN = RingId(1, 1, 1)
 FAILURES = [
     "split",
@@ -60,7 +65,9 @@ class World(AbstractCluster):
         super().__init__(random := Random(seed), trace)
         self.tie_breaker = random.choice((TieBreaker(), TieBreaker(TieMode.HIGHEST), TieBreaker(TieMode.NODE, 2)))
         self.records: dict[str, bytes] = {}
-        self.saving: list[tuple[float, SaveRecord]] = []
+        self.saving: list[tuple[float, SaveRecord | ProbeDisk]] = []
+        self.disk: Literal["works", "fails", "hangs"] = "works"
+        self.answers: dict[NodeId, WitnessAnswer] = {}  # the last one that each node has received
         self.arbiter: Arbiter | None = Arbiter({}, self.now, SilentLog(), restarted=False)
         self.arbiter_returns = inf
         self.clients = 0
@@ -158,6 +165,8 @@ class World(AbstractCluster):
         connection.up.append((self.now + self.random.choice((0.0, TICK)), encode(message)))
 
     def on_message(self, node: Node, connection: Connection, message: Message) -> None:
+        if message.answer is not None:
+            self.answers[node.id] = message.answer
         if message.kind == Kind.VOTE_INFO:
             self.send(connection, Message(Kind.VOTE_INFO_REPLY, seq=message.seq))
         else:
@@ -215,12 +224,14 @@ class World(AbstractCluster):
             connection = node.connection
             while connection and connection.up and connection.up[0][0] <= self.now and (node.id, 0) not in self.cuts:
                 arbiter.receive(connection.client, connection.up.popleft()[1], self.now)
-        for due in [each for each in self.saving if each[0] <= self.now]:
+        for due in [each for each in self.saving if each[0] <= self.now and self.disk != "hangs"]:
             self.saving.remove(due)
-            error = "disk full" if self.failing and self.random.random() < 0.05 else None
-            if error is None:
-                self.records[due[1].cluster] = due[1].data
-            arbiter.on_saved(due[1].receipt, error, self.now)
+            write, fails = due[1], self.disk == "fails"
+            if isinstance(write, SaveRecord):
+                fails |= self.failing and self.random.random() < 0.05
+                if not fails:
+                    self.records[write.cluster] = write.data
+            arbiter.on_saved(write.receipt, "disk full" if fails else None, self.now)
         self.run_events(arbiter)
 
     def run_events(self, arbiter: Arbiter) -> None:
@@ -228,6 +239,8 @@ class World(AbstractCluster):
         while (event := arbiter.next_event()) is not None:
             if isinstance(event, SaveRecord):
                 self.saving.append((self.now + self.random.choice((0.0, TICK, 5 * TICK)), event))
+            elif isinstance(event, ProbeDisk):
+                self.saving.append((self.now, event))
             elif isinstance(event, Send | Close) and event.client in owners:
                 node = owners[event.client]
                 if isinstance(event, Close):
@@ -292,7 +305,7 @@ class World(AbstractCluster):
     def stop_arbiter(self) -> None:
         """Stop the arbiter for a while. A write that was in progress may have ended or not; the file may be lost."""
         for _, event in self.saving:
-            if self.random.random() < 0.5:
+            if isinstance(event, SaveRecord) and self.random.random() < 0.5:
                 self.records[event.cluster] = event.data
         if self.random.random() < 0.2:
             self.records = {}
@@ -324,6 +337,16 @@ class World(AbstractCluster):
         if len(self.acknowledged) == known:
             raise Broken("L1", f"no write was acknowledged in the last {seconds} s, {when}")
 
+    def expect_truth(self) -> None:
+        """Let the arbiter's disk fail, hang or recover, and check what the nodes know of it after the next probe."""
+        self.disk = self.random.choice(("fails", "hangs")) if self.disk == "works" else "works"
+        self.log(f"the arbiter's disk {self.disk}")
+        self.run((PROBE_AGAIN if self.disk == "works" else PROBE_INTERVAL + WRITE_TIMEOUT) + 1.0)
+        for node in self.nodes:
+            answer = self.answers[node]
+            if (answer.can_write, answer.has_record) != (self.disk == "works", bool(self.records)):
+                raise Broken("L1", f"the arbiter's disk {self.disk}, but node {node} knows {answer}")
+
 
 def run(seed: int, trace: bool = False) -> None:
     """Run one seed. Raises Broken, or any error of the core."""
@@ -344,6 +367,9 @@ def run(seed: int, trace: bool = False) -> None:
         world.run(SETTLED)
         return
     world.expect_writes(SETTLED, "although all failures had ended")
+    if seed % PROBED == 0:
+        world.expect_truth()
+        world.expect_truth()
     for node in world.random.sample(sorted(world.nodes), world.total // 2):
         world.kill(world.nodes[node])
     world.expect_writes(4.0, "although only half of the nodes had died")

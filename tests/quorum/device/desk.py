@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from quorum.device.arbiter import Arbiter
-from quorum.device.events import Close, Event, SaveRecord, Send, StartTls
+from quorum.device.events import Close, Event, ProbeDisk, SaveRecord, Send, StartTls
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import Algorithm, TieBreaker, Vote, WitnessOffer
 from quorum.device.wire import (
@@ -22,7 +22,7 @@ from quorum.device.wire import (
 )
 from transport.core import Log, SilentLog
 from transport.ids import NO_RING, NodeId, RingId
-from transport.witness import Stores, StoreStanding
+from transport.witness import Reason, Stores, StoreStanding, WitnessAnswer, WitnessRecord
 
 ORIGIN = RingId(1, 1, 9)
 
@@ -44,10 +44,15 @@ class Desk:
 
     received: client -> the messages that it has received and not yet read.
     closed:   client -> the reason.
+    hangs:    no write ends, not even a probe.
     """
 
     def __init__(
-        self, records: Mapping[str, bytes] | None = None, restarted: bool = False, log: Log | None = None
+        self,
+        records: Mapping[str, bytes] | None = None,
+        restarted: bool = False,
+        log: Log | None = None,
+        hangs: bool = False,
     ) -> None:
         self.now = 100.0
         self.arbiter = Arbiter(records or {}, self.now, log or SilentLog(), restarted)
@@ -57,6 +62,9 @@ class Desk:
         self.others: list[Event] = []
         self.saves = True
         self.disk_error: str | None = None
+        self.hangs = hangs
+        self.probes: list[ProbeDisk] = []
+        self.pump()
 
     def pump(self) -> None:
         while (event := self.arbiter.next_event()) is not None:
@@ -67,8 +75,12 @@ class Desk:
                     self.received.setdefault(event.client, []).append(decode(frame))
             elif isinstance(event, Close):
                 self.closed[event.client] = event.reason
-            elif isinstance(event, SaveRecord) and self.saves:
+            elif isinstance(event, SaveRecord) and self.saves and not self.hangs:
                 self.save(event)
+            elif isinstance(event, ProbeDisk):
+                self.probes.append(event)
+                if not self.hangs:
+                    self.arbiter.on_saved(event.receipt, self.disk_error, self.now)
             else:
                 self.others.append(event)
 
@@ -121,6 +133,7 @@ class Node:
         self.votes: list[Vote] = []
         self.answers = True
         self.infos: list[int] = []
+        self.explanations: list[WitnessAnswer] = []
         self.ring = RingId(4, 1)
         desk.connect(self.client)
         fields = {"algorithm": Algorithm.FFSPLIT, "heartbeat_ms": 8000, "tie_breaker": TieBreaker(), **init}
@@ -140,6 +153,8 @@ class Node:
         for message in messages:
             if message.vote in (Vote.ACK, Vote.NACK) and message.ring is not None and message.ring[:2] == self.ring[:2]:
                 self.votes.append(message.vote)
+            if message.answer is not None:
+                self.explanations.append(message.answer)
             if message.kind == Kind.VOTE_INFO:
                 self.infos.append(message.seq or 0)
                 if self.answers:
@@ -199,6 +214,11 @@ class WitnessedNode(Node):
         """Report a ring and its stores. proofs: member -> (era, ring seq), or None if its store is lost."""
         stores = stores_of(seq, proofs, total)
         return self.membership(seq, *proofs, stores=stores, **fields)
+
+
+def recorded(reason: Reason, record: WitnessRecord, wait: float = 0.0, can_write: bool = True) -> WitnessAnswer:
+    """Return the answer of an arbiter that has this record of the cluster."""
+    return WitnessAnswer(reason, record, wait, can_write, True, ORIGIN)
 
 
 def stores_of(seq: int, proofs: Mapping[NodeId, tuple[int, int] | None], total: int = 2) -> Stores:

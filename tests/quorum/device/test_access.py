@@ -129,8 +129,11 @@ def test_the_number_of_nodes_in_a_cluster_is_limited(monkeypatch: pytest.MonkeyP
 
 
 def test_the_arbiter_asks_to_be_woken_for_a_silent_connection() -> None:
-    assert Desk().arbiter.next_timeout() is None
-    assert in_clear().arbiter.next_timeout() is not None
+    desk = Desk()
+    desk.pass_time(10.0)
+    desk.connect(1)
+    desk.pass_time(25.0)  # past the probe of the disk
+    assert desk.arbiter.next_timeout() == desk.now + 5.0
 
 
 @pytest.mark.parametrize(

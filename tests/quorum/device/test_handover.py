@@ -14,7 +14,7 @@ from quorum.device.records import SAVE_AGAIN, ClusterRecord
 from quorum.device.types import Vote, WitnessOffer
 from quorum.device.wire import Kind, Message
 from quorum.device.witness import judge
-from tests.quorum.device.desk import ORIGIN, Desk, WitnessedNode, stores_of
+from tests.quorum.device.desk import ORIGIN, Desk, WitnessedNode, recorded, stores_of
 from tests.quorum.device.test_witnessed import nodes_of, record_of, ring
 from transport.checksum import append_checksum, strip_checksum
 from transport.core import SilentLog
@@ -34,7 +34,7 @@ def rivals() -> tuple[WitnessedNode, WitnessedNode]:
     desk = Desk({"test": outdated.encode()})
     node, rival = WitnessedNode(desk, 1), WitnessedNode(desk, 3)
     assert node.join(8, {1: (0, 4), 2: (0, 4)}).vote == ACK
-    assert rival.join(8, {3: (0, 4)}, 1).answer == WitnessAnswer(Reason.NOT_CHOSEN, record_of(desk))
+    assert rival.join(8, {3: (0, 4)}, 1).answer == recorded(Reason.NOT_CHOSEN, record_of(desk))
     return node, rival
 
 
@@ -175,7 +175,7 @@ def test_a_node_that_asks_gets_no_vote_of_its_previous_ring(stores: Stores | Non
 
 def test_a_delay_is_explained_with_its_length_and_the_record() -> None:
     node = nodes_of()[2]
-    assert node.join(12, {2: (0, 8)}).answer == WitnessAnswer(Reason.WAITING, record_of(node.desk), 0.5)
+    assert node.join(12, {2: (0, 8)}).answer == recorded(Reason.WAITING, record_of(node.desk), 0.5)
 
 
 @pytest.mark.parametrize(("arguments", "seconds"), [({}, 2.0), ({"restarted": False}, 0.0)])
@@ -263,10 +263,12 @@ def outvoted() -> WitnessedNode:
 @pytest.mark.parametrize("has_record", [True, False])
 def test_a_recovery_that_cannot_be_written_gets_no_receipt(has_record: bool) -> None:
     node = outvoted() if has_record else WitnessedNode(Desk(), 1)
-    before = record_of(node.desk) if has_record else WitnessRecord()
+    expected = WitnessAnswer(Reason.DISK_FAILED, can_write=False, has_record=False)
+    if has_record:
+        expected = recorded(Reason.DISK_FAILED, record_of(node.desk), can_write=False)
     node.desk.disk_error = "full"
     for _ in range(2):  # the second attempt falls into the pause after the failure
-        assert node.join(40, {1: (0, 8)}, confirmation=RECOVERY).answer == WitnessAnswer(Reason.DISK_FAILED, before)
+        assert node.join(40, {1: (0, 8)}, confirmation=RECOVERY).answer == expected
 
 
 def test_a_recovery_records_the_configuration_of_its_node() -> None:
@@ -305,7 +307,7 @@ def test_a_queued_recovery_is_written_after_the_earlier_write() -> None:
     node = queued_recovery()[1]
     node.desk.save(node.desk.others.pop())
     (receipt,) = [each.answer for each in node.read() if each.kind == Kind.NODE_LIST_REPLY]
-    assert receipt == WitnessAnswer(Reason.WAITING, RECOVERY.record)
+    assert receipt == recorded(Reason.WAITING, RECOVERY.record)
 
 
 @pytest.mark.parametrize(

@@ -197,6 +197,17 @@ EXTENSION: list[tuple[Message, str]] = [
         "000e 0000003e  0000 0004 00000002  0013 0001 02  000d 000c 00000001 0000000000000008"
         f"7703 001d 01 00000001 {RING_BYTES} 0001 0002 000005dc",
     ),
+    (
+        Message(
+            Kind.VOTE_INFO,
+            seq=2,
+            vote=Vote.NO_CHANGE,
+            ring=RingId(8, 1),
+            answer=WitnessAnswer(Reason.VOTED, WitnessRecord(1, RING), 0.0, False, True, RING),
+        ),
+        "000e 0000004e  0000 0004 00000002  0013 0001 05  000d 000c 00000001 0000000000000008"
+        f"7703 002d 00 00000001 {RING_BYTES} 0000 00000000 02 01 {RING_BYTES}",
+    ),
     (Message(Kind.ECHO_REQUEST, seq=9, release=True), "0008 0000000c  0000 0004 00000009  7705 0000"),
     (
         Message(Kind.ENROLL, seq=1, cluster="lab", token=b"\1\2", request=b"\x30"),
@@ -287,10 +298,10 @@ def test_later_versions_may_extend_the_witness_fields() -> None:
     """Additional bytes are ignored, and an unknown reason is reported as such."""
     offer = bytes.fromhex("7701 0008 0002 000006d6 1234")
     assert decode(Frame(Kind.SET_OPTION, len(offer), offer)).witness == WitnessOffer(2, 1.75)
-    answer = bytes.fromhex(f"7703 001c fe 00000001 {RING_BYTES} 0000 00000000 ff")
+    answer = bytes.fromhex(f"7703 002e fe 00000001 {RING_BYTES} 0000 00000000 03 01 {RING_BYTES} ff")
     message = Message(Kind.VOTE_INFO)
     message.read(answer)
-    assert message.answer == WitnessAnswer(Reason.UNKNOWN, WitnessRecord(1, RING))
+    assert message.answer == WitnessAnswer(Reason.UNKNOWN, WitnessRecord(1, RING), 0.0, None, True, RING)
 
 
 def test_an_echo_returns_unknown_fields() -> None:

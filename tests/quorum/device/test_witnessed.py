@@ -10,7 +10,7 @@ from quorum.device.events import SaveRecord
 from quorum.device.records import ClusterRecord
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
 from quorum.device.wire import ErrorCode, Kind, ListedNode, ListType, Message
-from tests.quorum.device.desk import ORIGIN, Desk, Lines, WitnessedNode, stores_of
+from tests.quorum.device.desk import ORIGIN, Desk, Lines, WitnessedNode, recorded, stores_of
 from transport.errors import WireError
 from transport.ids import NodeId, RingId
 from transport.witness import Reason, RecoveryClaim, WitnessAnswer, WitnessRecord
@@ -99,7 +99,7 @@ def test_the_holder_keeps_the_other_half_out() -> None:
         reply = late.join(40, {1: (0, 8)})
         assert (reply.vote, reply.answer) == (
             NACK,
-            WitnessAnswer(Reason.NO_HOLDER, WitnessRecord(0, ring(12, 2), (2,))),
+            recorded(Reason.NO_HOLDER, WitnessRecord(0, ring(12, 2), (2,))),
         )
 
 
@@ -401,7 +401,7 @@ def test_a_damaged_record_counts_as_none() -> None:
         ClusterRecord.decode(data[:-1] + b"x")
     desk = Desk({"test": data[:-1] + b"x"}, restarted=True)
     reply = WitnessedNode(desk, 2).join(12, {2: (0, 8)})
-    assert reply.answer == WitnessAnswer(Reason.NO_RECORD)
+    assert reply.answer == WitnessAnswer(Reason.NO_RECORD, can_write=True, has_record=False)
 
 
 def test_a_record_of_other_data_counts_as_none() -> None:
@@ -409,7 +409,9 @@ def test_a_record_of_other_data_counts_as_none() -> None:
     other = ClusterRecord(RingId(1, 1, 1), WitnessRecord(0, ring(4)), 2.0, 9, (7, 8))
     desk = Desk({"test": other.encode()}, restarted=True)
     node = WitnessedNode(desk, 2)
-    assert node.join(12, {2: (0, 8)}).answer == WitnessAnswer(Reason.NO_RECORD)
+    assert node.join(12, {2: (0, 8)}).answer == WitnessAnswer(
+        Reason.NO_RECORD, WitnessRecord(), 0.0, True, False, other.origin
+    )
     for each in (node, WitnessedNode(desk, 1)):
         assert each.join(16, {1: (0, 8), 2: (0, 8)}).vote == ACK
     assert ClusterRecord.decode(desk.records["test"]).origin == ORIGIN

@@ -32,7 +32,7 @@ class ArbiterFaults:
             case "device-pause":
                 arbiter.pause()
             case "device-disk":
-                arbiter.full, arbiter.broken = not fault.amount, bool(fault.amount)
+                arbiter.full, arbiter.broken, arbiter.hung = (fault.amount == way for way in range(3))
             case _:
                 raise AssertionError(fault.kind)
 
@@ -50,7 +50,7 @@ class ArbiterFaults:
             case "device-pause":
                 arbiter.resume()
             case "device-disk":
-                arbiter.full = arbiter.broken = False
+                arbiter.repair_disk()
 
     def count(self, fault: Fault) -> int:
         """Return the number of effects so far that are specific to this fault."""
@@ -65,7 +65,7 @@ class ArbiterFaults:
             case "device-pause":
                 return did["paused"]
             case "device-disk":
-                return did["refused"]
+                return did["refused"] + did["held"]
         return did["killed"]
 
     def _paths(self, fault: Fault) -> list[Path]:

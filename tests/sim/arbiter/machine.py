@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from random import Random
 
 from quorum.device.arbiter import Arbiter
-from quorum.device.events import Close, SaveRecord, Send, StartTls
+from quorum.device.events import Close, ProbeDisk, SaveRecord, Send, StartTls
 from tests.sim.arbiter.qnetd import ExtensionFilter
 from tests.sim.arbiter.setup import ArbiterSetup
 from tests.sim.arbiter.streams import Path, Piece, Signal, Stream
@@ -48,9 +48,10 @@ class ArbiterMachine:
 
     records:      the record files on its disk, by cluster.
     full, broken: writes to the disk fail.
+    hung:         writes do not end.
     slow:         factor for the duration of a write.
     to_arbiter, to_node: the paths between each node and the arbiter.
-    did:          effects of faults: killed, paused, refused (a write), lost records.
+    did:          effects of faults: killed, paused, refused and held (a write), lost records.
     """
 
     def __init__(
@@ -58,7 +59,7 @@ class ArbiterMachine:
     ) -> None:
         self.setup = setup
         self.records: dict[str, bytes] = {}
-        self.full = self.broken = False
+        self.full = self.broken = self.hung = False
         self.slow = 1.0
         self.to_arbiter = {node: Path(setup.delay) for node in nodes}
         self.to_node = {node: Path(setup.delay) for node in nodes}
@@ -75,7 +76,8 @@ class ArbiterMachine:
         self._waiting: list[Callable[[], None]] = []
         self._connections: dict[int, Connection] = {}
         self._numbers = 0
-        self._saving: dict[int, SaveRecord] = {}
+        self._saving: dict[int, SaveRecord | ProbeDisk] = {}
+        self._held: list[tuple[int, SaveRecord | ProbeDisk]] = []  # by the hung disk, with the life of their process
         self._due: float | None = None
         self._has_voted = False
 
@@ -115,7 +117,7 @@ class ArbiterMachine:
         self._core, self._due, self._is_paused = None, None, False
         self._waiting.clear()
         for request in self._saving.values():
-            if not self._is_failing and self._random.random() < 0.5:
+            if isinstance(request, SaveRecord) and not self._is_failing and self._random.random() < 0.5:
                 self.records[request.cluster] = request.data
         self._saving.clear()
         for connection in self._connections.values():
@@ -143,6 +145,13 @@ class ArbiterMachine:
             self._do(action)
         self._pump()
 
+    def repair_disk(self) -> None:
+        """Let the disk work again, and end the writes that it has held."""
+        self.full = self.broken = self.hung = False
+        held, self._held = self._held, []
+        for life, request in held:
+            self._saved(life, request)
+
     def lose_records(self) -> None:
         """Replace the disk with an empty one. The process must not be running."""
         self.did["lost records"] += bool(self.records)
@@ -167,7 +176,7 @@ class ArbiterMachine:
 
     def end_faults(self) -> None:
         """Repair everything."""
-        self.full = self.broken = False
+        self.repair_disk()
         self.slow = 1.0
         self.reconnect()
         for path in (*self.to_arbiter.values(), *self.to_node.values()):
@@ -246,9 +255,10 @@ class ArbiterMachine:
         if core is None:
             return
         while (event := core.next_event()) is not None:
-            if isinstance(event, SaveRecord):
+            if isinstance(event, SaveRecord | ProbeDisk):
                 self._saving[event.receipt] = event
-                self._clock.after(self._random.uniform(*SAVING) * self.slow, self._saved, self._life, event)
+                seconds = self._random.uniform(*SAVING) if isinstance(event, SaveRecord) else SAVING[1]
+                self._clock.after(seconds * self.slow, self._saved, self._life, event)
                 continue
             connection = self._connections.get(event.client)
             if connection is None or isinstance(event, StartTls):
@@ -264,14 +274,18 @@ class ArbiterMachine:
     def _is_failing(self) -> bool:
         return self.full or self.broken
 
-    def _saved(self, life: int, request: SaveRecord) -> None:
+    def _saved(self, life: int, request: SaveRecord | ProbeDisk) -> None:
+        if self.hung:
+            self._held.append((life, request))
+            self.did["held"] += 1
+            return
         if life != self._life or self._saving.pop(request.receipt, None) is None:
             return
         error = None
         if self._is_failing:
             error = "No space left on device" if self.full else "Input/output error"
             self.did["refused"] += 1
-        else:
+        elif isinstance(request, SaveRecord):
             self.records[request.cluster] = request.data
         self._do(lambda: self.core.on_saved(request.receipt, error, self._now()))
 

@@ -14,6 +14,7 @@ from tests.sim.network import address_of
 from tests.sim.stories.stage import Stage
 from transport.groups import GroupChange
 from transport.ids import NodeId, RingId
+from transport.witness import WitnessAnswer
 
 
 class Queries:
@@ -26,6 +27,11 @@ class Queries:
     def arbiter(self) -> ArbiterMachine:
         """The arbiter's host."""
         return self.stage.arbiter
+
+    def arbiter_answer(self, node: NodeId) -> WitnessAnswer | None:
+        """Return what the node knows of the arbiter's vote, record and disk."""
+        client = self._running(node).device.client
+        return None if client is None else client.vote.answer
 
     def ring(self, node: NodeId) -> set[NodeId]:
         """Return the members of the node's ring, or an empty set while it gathers or recovers."""

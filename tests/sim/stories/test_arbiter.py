@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.arbiter.setup import COROSYNC, ArbiterSetup
 from tests.sim.history import Call
 from tests.sim.stories.language import StoryCluster
@@ -371,6 +373,26 @@ def test_a_failed_disk_of_a_half_stops_its_writes(story: Story) -> None:
     s.fill_disk(2, full=False)
     s.until(lambda: s.writable(1), "writes")
     s.acked(1, "z")
+
+
+@pytest.mark.full
+def test_the_nodes_know_of_the_arbiters_disk_before_they_need_it(story: Story) -> None:
+    """They learn of its failure within 35 s and of its repair within 5 s, and keep the vote meanwhile."""
+    s = with_arbiter(story)
+
+    def known() -> set[bool | None]:
+        return {answer.can_write if (answer := s.arbiter_answer(node)) else None for node in (1, 2)}
+
+    assert known() == {True}
+    for failure in ("broken", "hung"):
+        setattr(s.arbiter, failure, True)
+        s.until(lambda: known() == {False}, "the report of the failure", within=35.5)
+        s.arbiter.repair_disk()
+        s.until(lambda: known() == {True}, "the report of the repair", within=5.5)
+    assert s.lapses() == 0
+    s.power_off(2)
+    s.run(2.0)
+    s.acked(1, "x")
 
 
 def test_one_connection_to_the_arbiter_is_enough_for_a_half(story: Story) -> None:
