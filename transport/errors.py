@@ -17,7 +17,13 @@ class WireError(ClusterError):
 
 
 class Refused(ClusterError):  # noqa: N818  reads well as `except Refused`
-    """The request was not executed and will not be. The message states the reason and what to do."""
+    """The request was not executed and will not be. The message states the reason and what to do.
+
+    final: True if this is the stored outcome of an operation id, and so holds for every attempt with that id. Any other
+           refusal of a retry says nothing about earlier attempts.
+    """
+
+    final: bool = False
 
 
 class QueueFull(Refused):

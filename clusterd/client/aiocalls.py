@@ -11,9 +11,11 @@ from typing import Any, Self
 
 from clusterd.client import protocol
 from clusterd.client.aioconnection import AsyncConnection
-from clusterd.client.errors import ClientError, OutcomeUnknown
+from clusterd.client.errors import ClientError, Denied, OutcomeUnknown, UsageError
 from clusterd.client.protocol import DEFAULT_TIMEOUT, GRACE, Hello
 from clusterd.control.codes import DEFAULT_SOCKET
+
+_REPEAT_DELAY = 0.2  # seconds
 
 
 class AsyncCalls:
@@ -32,6 +34,7 @@ class AsyncCalls:
         self.name = name
         self.credential = credential
         self._connection: AsyncConnection | None = None
+        self._unused_id = ""  # the latest operation id, until it is sent
         self._connecting = asyncio.Lock()
         self._refreshing = asyncio.Lock()
 
@@ -62,7 +65,8 @@ class AsyncCalls:
                 pong = await self._query("ping", {}, seconds)
                 hello = await self.connect()
                 hello.update_log_index(pong, now)  # the index may be as old as the request
-        return hello.new_operation_id()
+        self._unused_id = hello.new_operation_id()
+        return self._unused_id
 
     async def _connect(self) -> AsyncConnection:
         async with self._connecting:
@@ -92,11 +96,11 @@ class AsyncCalls:
     ) -> Any:
         """Make a change with an operation id. A generated id is replaced if the daemon reports it as spent."""
         if operation_id is not None:
-            return await self._change(operation, {**arguments, "operation_id": operation_id}, timeout)
+            return await self._repeat(operation, {**arguments, "operation_id": operation_id}, timeout)
         deadline = time.monotonic() + timeout
         left = timeout
         while True:
-            ident = await self.new_operation_id(left)
+            ident, self._unused_id = await self.new_operation_id(left), ""
             try:
                 return await self._change(operation, {**arguments, "operation_id": ident}, left)
             except ClientError as error:
@@ -105,6 +109,30 @@ class AsyncCalls:
                     raise
                 hello = await self.connect()
                 hello.discard_log_index()
+
+    async def _repeat(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
+        """Make a change with the caller's operation id, under which an earlier attempt may have been made.
+
+        If the node refuses only this attempt, try again until the timeout, then raise OutcomeUnknown. An id without a
+        log index is the caller's own invention, and usually new: its refusal is raised at once.
+        """
+        ident, deadline, left = arguments["operation_id"], time.monotonic() + timeout, timeout
+        is_new, self._unused_id = ident == self._unused_id, ""
+        hint = f"an earlier attempt may have made the change: run `clusterctl fs outcome {ident}`"
+        while True:
+            try:
+                return await self._change(operation, arguments, left)
+            except ClientError as error:
+                if is_new or error.final or isinstance(error, OutcomeUnknown | UsageError | Denied):
+                    raise
+                if "-" not in ident:
+                    error.hint = f"this attempt changed nothing, but {hint}"
+                    raise
+                left = deadline - time.monotonic() - _REPEAT_DELAY
+                if not error.temporary or left < _REPEAT_DELAY:
+                    text = f"the repetition was refused: {error.message}"
+                    raise OutcomeUnknown(text, hint, error.node, operation_id=ident) from error
+            await asyncio.sleep(_REPEAT_DELAY)
 
     async def _change(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
         """Make a call that must not be repeated automatically.

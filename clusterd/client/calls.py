@@ -10,9 +10,11 @@ from typing import Any, Self
 
 from clusterd.client import protocol
 from clusterd.client.connection import Connection
-from clusterd.client.errors import ClientError, OutcomeUnknown
+from clusterd.client.errors import ClientError, Denied, OutcomeUnknown, UsageError
 from clusterd.client.protocol import DEFAULT_TIMEOUT, GRACE, Hello
 from clusterd.control.codes import DEFAULT_SOCKET
+
+_REPEAT_DELAY = 0.2  # seconds
 
 
 class Calls:
@@ -31,6 +33,7 @@ class Calls:
         self.name = name
         self.credential = credential
         self._connection: Connection | None = None
+        self._unused_id = ""  # the latest operation id, until it is sent
         self._connecting = contextlib.nullcontext()
         self._refreshing = contextlib.nullcontext()
 
@@ -61,7 +64,8 @@ class Calls:
                 pong = self._query("ping", {}, seconds)
                 hello = self.connect()
                 hello.update_log_index(pong, now)  # the index may be as old as the request
-        return hello.new_operation_id()
+        self._unused_id = hello.new_operation_id()
+        return self._unused_id
 
     def _connect(self) -> Connection:
         with self._connecting:
@@ -87,11 +91,11 @@ class Calls:
     def _write(self, operation: str, arguments: Mapping[str, Any], timeout: float, operation_id: str | None) -> Any:
         """Make a change with an operation id. A generated id is replaced if the daemon reports it as spent."""
         if operation_id is not None:
-            return self._change(operation, {**arguments, "operation_id": operation_id}, timeout)
+            return self._repeat(operation, {**arguments, "operation_id": operation_id}, timeout)
         deadline = time.monotonic() + timeout
         left = timeout
         while True:
-            ident = self.new_operation_id(left)
+            ident, self._unused_id = self.new_operation_id(left), ""
             try:
                 return self._change(operation, {**arguments, "operation_id": ident}, left)
             except ClientError as error:
@@ -100,6 +104,30 @@ class Calls:
                     raise
                 hello = self.connect()
                 hello.discard_log_index()
+
+    def _repeat(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
+        """Make a change with the caller's operation id, under which an earlier attempt may have been made.
+
+        If the node refuses only this attempt, try again until the timeout, then raise OutcomeUnknown. An id without a
+        log index is the caller's own invention, and usually new: its refusal is raised at once.
+        """
+        ident, deadline, left = arguments["operation_id"], time.monotonic() + timeout, timeout
+        is_new, self._unused_id = ident == self._unused_id, ""
+        hint = f"an earlier attempt may have made the change: run `clusterctl fs outcome {ident}`"
+        while True:
+            try:
+                return self._change(operation, arguments, left)
+            except ClientError as error:
+                if is_new or error.final or isinstance(error, OutcomeUnknown | UsageError | Denied):
+                    raise
+                if "-" not in ident:
+                    error.hint = f"this attempt changed nothing, but {hint}"
+                    raise
+                left = deadline - time.monotonic() - _REPEAT_DELAY
+                if not error.temporary or left < _REPEAT_DELAY:
+                    text = f"the repetition was refused: {error.message}"
+                    raise OutcomeUnknown(text, hint, error.node, operation_id=ident) from error
+            time.sleep(_REPEAT_DELAY)
 
     def _change(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
         """Make a call that must not be repeated automatically.

@@ -39,6 +39,17 @@ class ClientError(Exception):
         return self.details.get("reason") in ("stale", "staging_gone")
 
     @property
+    def final(self) -> bool:
+        """True if this refusal is the stored outcome of the operation id, and so holds for earlier attempts too."""
+        return bool(self.details.get("final"))
+
+    @property
+    def temporary(self) -> bool:
+        """True if the node cannot accept changes now: it lacks its daemon, quorum, disks, or room in its queue."""
+        full = self.code == "LIMIT" and self.details.get("errno") in ("EIO", "EAGAIN")
+        return full or self.code in ("NO_DAEMON", "NO_QUORUM")
+
+    @property
     def summary(self) -> str:
         """The message, or the complete list of problems if there is one."""
         return "; ".join(self.details.get("problems") or [self.message])

@@ -93,6 +93,8 @@ def describe(error: BaseException, node: int | None) -> dict[str, Any]:
             answer["hint"] = (
                 f"the change may have been made: run `clusterctl fs outcome {error.operation_id}` before retrying"
             )
+    if isinstance(error, Refused) and error.final:
+        answer["final"] = True
     if isinstance(error, SentInPart):
         answer["sent"] = error.sent
     if isinstance(error, cfs.StagingGone):  # clients handle errors with a `reason` automatically

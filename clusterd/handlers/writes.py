@@ -252,6 +252,8 @@ def _error_of(operation: Operation, outcome: Outcome, ident: OperationId) -> Clu
     refused = outcome_error(operation, outcome.result)
     if isinstance(refused, OutcomeUnknown):
         refused.operation_id = ident.text  # the request's id, not a chunk's
+    elif refused is not None:
+        refused.final = operation.id == ident.id
     return refused
 
 

@@ -22,9 +22,6 @@ from clusterd.web.commands import Caller
 from clusterd.web.differences import DiffLine, compare
 from clusterd.web.file_text import text_of
 
-_FINAL = ("CONFLICT", "CONFIG", "USAGE", "NOT_FOUND", "LIMIT")
-"""Errors that prove that an operation has not been carried out, even if it was sent before with an unknown outcome."""
-
 
 @dataclass(frozen=True, slots=True)
 class Draft:
@@ -89,7 +86,7 @@ async def save(cluster: AsyncClient, draft: Draft, author: Caller, *, timeout: f
             return await _show_conflict(cluster, draft, error)
         return Attempt(False, replace(draft, operation_id=error.operation_id or draft.operation_id), error)
     except ClientError as error:
-        is_final = error.code in _FINAL or error.spent
+        is_final = error.final or error.code == "USAGE"  # other errors say nothing about an earlier attempt
         return Attempt(False, replace(draft, operation_id="") if is_final else draft, error)
     with contextlib.suppress(ClientError):  # the file has been written
         text = f"{draft.path} was {'changed' if draft.revision else 'created'}"

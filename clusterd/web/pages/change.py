@@ -69,7 +69,8 @@ class ChangePages:
                 return await self._reveal(request, status, caller, dialog)
             form_address = dialog.address(request.url.path, request.query_params)
             about = {"title": dialog.title, "back": dialog.back, "form": form_address}
-            ident = await cluster.new_operation_id() if dialog.repeatable else ""
+            # With an id, the command would report the refusal of a read-only node as an unknown outcome.
+            ident = await cluster.new_operation_id() if dialog.repeatable and status["store"]["writable"] else ""
             words = dialog.words_without_terminal(dry_run=False, operation_id=ident)
             command = self._commands.start(
                 caller,
@@ -77,7 +78,7 @@ class ChangePages:
                 dialog.line,
                 secret=dialog.secret,
                 about=about,
-                repeatable=dialog.repeatable,
+                repeatable=bool(ident),
                 unlimited=dialog.unlimited,
             )
             response = RedirectResponse(f"/commands/{command.id}", 303)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from cfs.errors import Expired, StagingGone
+from cfs.errors import DiskFailed, Exists, Expired, StagingGone
 from clusterd.client import (
     AsyncClient,
     Client,
@@ -27,6 +27,7 @@ from clusterd.client import (
     OutcomeUnknown,
     UsageError,
     aioconnection,
+    calls,
     protocol,
 )
 from clusterd.control import frames, sockets
@@ -34,6 +35,7 @@ from clusterd.control.server.connection import Connection
 from clusterd.control.server.uploads import PIECE_BYTES
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import UNKNOWN
+from transport import errors
 
 
 def test_file_of_maximum_size_is_written_and_read(node: ServedNode):
@@ -284,6 +286,41 @@ def test_id_of_the_caller_is_never_replaced(node: ServedNode, failure: Exception
             client.put("a", b"x", operation_id="e" * 32)
         assert caught.value.spent
         assert node.backend.calls == ["e" * 32]
+
+
+REPEATED = f"{'e' * 32}-1"
+
+
+@pytest.mark.parametrize("refusal", [errors.NoQuorum("alone"), DiskFailed("full"), errors.QueueFull("busy")])
+def test_a_refused_repetition_is_tried_again(node: ServedNode, monkeypatch: pytest.MonkeyPatch, refusal: Exception):
+    """The first attempt may have made the change, so only a later answer can give the outcome."""
+    monkeypatch.setattr(calls, "_REPEAT_DELAY", 0.001)
+    with Client(node.path) as client:
+        node.backend.fail = refusal
+        assert client.put("a", b"x", operation_id=REPEATED)["size"] == 1
+
+
+def test_a_repetition_without_a_daemon_stays_unknown(tmp_path: Path):
+    with pytest.raises(OutcomeUnknown, match="the repetition was refused: no daemon") as caught:
+        Client(str(tmp_path / "none")).put("a", b"x", operation_id=REPEATED, timeout=0.01)
+    assert caught.value.operation_id == REPEATED
+
+
+@pytest.mark.parametrize("final", [False, True])
+def test_only_a_stored_refusal_ends_a_repetition(node: ServedNode, final: bool):
+    node.backend.fail = Exists("there")
+    node.backend.fail.final = final
+    with Client(node.path) as client, pytest.raises(Conflict if final else OutcomeUnknown):
+        client.put("a", b"x", operation_id=REPEATED)
+
+
+@pytest.mark.parametrize(("own", "hint"), [(False, "nothing was changed"), (True, "an earlier attempt may have")])
+def test_a_first_attempt_is_refused_at_once(node: ServedNode, own: bool, hint: str):
+    """The client cannot know whether the caller has used an id of its own before."""
+    with Client(node.path) as client, pytest.raises(NoQuorum) as caught:
+        node.backend.fail = errors.NoQuorum("alone")
+        client.put("a", b"x", operation_id="e" * 32 if own else client.new_operation_id())
+    assert hint in caught.value.hint
 
 
 async def test_async_client_replaces_only_its_own_spent_ids(node: ServedNode, monkeypatch: pytest.MonkeyPatch):

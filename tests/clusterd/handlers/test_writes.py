@@ -123,6 +123,17 @@ async def test_other_content_under_a_pending_id_is_refused():
     assert store.state.cat("f") == b"x"
 
 
+async def test_only_the_stored_outcome_of_a_request_is_final():
+    """The refusal of a chunk or of a proposal says nothing about an earlier attempt."""
+    store = Store()
+    store.put(b"x")
+    other = store.put(b"y")
+    stored = asyncio.ensure_future(store.requests.put(parse_operation_id("cd" * 16), "no/such", b"", None))
+    chunk = asyncio.ensure_future(store.requests.run(Operation(bytes(16), Kind.STAGE, "f", b""), ONE))
+    await store.apply()
+    assert [task.exception().final for task in (stored, other, chunk)] == [True, False, False]
+
+
 async def test_two_large_files_under_one_id_are_never_mixed():
     """If two large files are sent under the same id, either one of them is written completely, or neither."""
     store = Store()

@@ -9,7 +9,7 @@ from html import unescape
 
 import pytest
 
-from cfs.errors import Expired
+from cfs.errors import DiskFailed, Expired
 from clusterd.client import Client
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers
@@ -115,12 +115,14 @@ def test_an_unknown_outcome_is_settled_under_the_same_id(node: ServedNode):
     assert first == second
 
 
-def test_an_unknown_outcome_stays_unknown_without_quorum(node: ServedNode):
+@pytest.mark.parametrize("refusal", [NoQuorum("1 of 3 votes"), DiskFailed("the disk is full")])
+def test_an_unknown_outcome_stays_unknown(node: ServedNode, monkeypatch: pytest.MonkeyPatch, refusal: Exception):
+    monkeypatch.setattr("clusterd.client.aiocalls._REPEAT_DELAY", 100.0)  # no time for another attempt
     browser = Browser(node.path)
     address, fields = open_editor(browser, "docs/a")
     node.backend.fail = partial(OutcomeUnknown, "the ring changed")
     unknown = fields_of(submit(browser, address, fields).text)
-    node.backend.fail = NoQuorum("1 of 3 votes")
+    node.backend.fail = refusal
     page = submit(browser, address, unknown).text
     assert "This may have happened" in page and fields_of(page)["operation_id"] == unknown["operation_id"]
 
