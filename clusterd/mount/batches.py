@@ -61,8 +61,6 @@ class Batches:
         writes = self._sent.pop(token, None)
         if writes is None:
             return [(token, result)]
-        if isinstance(result, Failure) and result.unsure and len(writes) > 1:
-            result = Failure(errno.ETIMEDOUT)
         ended: list[tuple[int, Result]] = [(write.token, result) for write in writes]
         if isinstance(result, Failure) and result.errno in _NO_CLUSTER:  # the others would wait as long again
             unsent = self._held + [change for change, _ in self._blocked]

@@ -106,6 +106,9 @@ def _on_made(core: Core, request: Request, path: str, body: requests.Create, res
         core.reply_error(request, result.errno)
     elif taken and body.flags & os.O_EXCL:
         core.reply_error(request, errno.EEXIST)
+    elif not isinstance(result, Failure) and (node is None or node.file.directory):
+        node = core.add_vanished(path, False, result)
+        _reply_created(core, request, node, core.handles.open_vanished(node, body.flags, request.pid))
     elif node is None:  # already removed
         core.reply_error(request, errno.ENOENT)
     else:
@@ -120,7 +123,11 @@ def _open_created(core: Core, request: Request, node: Inode, body: requests.Crea
     opened = core.handles.open(node, body.flags, request.pid)
     if isinstance(opened, int):  # a program is reading it
         core.reply_error(request, opened)
-        return
+    else:
+        _reply_created(core, request, node, opened)
+
+
+def _reply_created(core: Core, request: Request, node: Inode, opened: tuple[Handle, Opened]) -> None:
     node.lookups += 1
     found = core.attributes(node, request.pid)
     # While the file is empty, all processes see the same attributes, so the kernel may cache them. The kernel discards
@@ -163,7 +170,7 @@ def _write_special(core: Core, request: Request, body: requests.Write) -> None:
         core.reply_error(request, errno.EINVAL)
     else:
         written = replies.written(request.unique, len(body.data))
-        failed = replies.error(request.unique, errno.EIO)
+        failed = replies.error(request.unique, errno.ETIMEDOUT if core.connected else errno.EROFS)
         core.fetch(f".debug={body.data[:1].decode()}", lambda text: core.out.append(written if text else failed))
 
 
@@ -189,7 +196,7 @@ def _fsync(core: Core, request: Request, body: requests.Fsync) -> None:
 def _sync_directory(core: Core, path: str, done: Then) -> None:
     def saved(problem: int) -> None:
         lost = core.drafts.lost.report(path)
-        done(problem or (errno.EIO if lost else 0))
+        done(problem or lost)
 
     core.drafts.save(lambda file: file.path.rpartition("/")[0] == path, saved)
 

@@ -20,6 +20,7 @@ from clusterd.mount.fuse import replies
 from clusterd.mount.fuse.replies import Attributes
 from clusterd.mount.fuse.requests import Rename, Request
 from clusterd.mount.handles import Caller, Handles, Result
+from clusterd.mount.late_releases import LateReleases
 from clusterd.mount.mirror import File, Mirror
 from clusterd.mount.nodes import Inode, Nodes
 from clusterd.mount.ownership import Ownership
@@ -62,7 +63,7 @@ class Core:
     directories:   handle -> listing of the open directory.
     listings:      directory path -> latest listing.
     renames:       renames in progress: old path -> new path.
-    late_releases: path -> revision, for locks that could not be released while the tree was read-only.
+    late_releases: locks that could not be released yet.
     """
 
     def __init__(
@@ -93,7 +94,7 @@ class Core:
         self.directories: dict[int, Listing] = {}
         self.listings: dict[str, Listing] = {}
         self.renames: dict[str, str] = {}
-        self.late_releases: dict[str, int] = {}
+        self.late_releases = LateReleases(self.mirror, self.change, lambda: self.writable)
         self._last = 0
 
     @property
@@ -258,7 +259,16 @@ class Core:
         """
         above, node = self.nodes.get(directory), self.node_at(path)
         aside = above is not None and above.retired and node is not None and node.file.directory
-        return self.nodes.add_retired_directory(node.file) if aside and node is not None else node
+        return self.nodes.add_retired(node.file) if aside and node is not None else node
+
+    def add_vanished(self, path: str, directory: bool, revision: int) -> Inode:
+        """Return a node for an entry that was created at this revision, but that the mirror does not show.
+
+        Another node has already removed it, or the daemon has exited after its answer.
+        """
+        node = self.nodes.add_retired(File(path, directory, revision, revision, self.clock(), 0, b""))
+        node.gone = True
+        return node
 
 
 def _needed(part: Part) -> Iterator[str]:

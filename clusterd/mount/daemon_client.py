@@ -1,8 +1,8 @@
 """Connects the mount to the daemon: receives the tree, and retries changes until their outcome is known.
 
 A change with an unknown outcome (the daemon exited, or the membership changed) is retried with the same id, so that it
-takes effect at most once (docs/promises.md, S3). After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call
-hangs indefinitely.
+takes effect at most once (docs/promises.md, S3). Only the outcome that the store has for this id ends the doubt, not
+the refusal of a retry. After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call hangs indefinitely.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
-from clusterd.client.errors import ClientError, Conflict, LimitExceeded, NoDaemon, NoQuorum, OutcomeUnknown
+from cfs.tree.locks import LOCK_TIMEOUT, is_lock
+from clusterd.client.errors import ClientError, Conflict, NoDaemon, OutcomeUnknown
 from clusterd.client.protocol import DEFAULT_TIMEOUT, GRACE, WRITE_TIMEOUT
 from clusterd.mount.daemon_connection import DaemonConnection
 from clusterd.mount.events import Failure, Fetch, KernelChange
@@ -41,6 +42,7 @@ class _Pending:
     retries:     number of attempts that have failed.
     may_be_done: True if one of them may have taken effect.
     refused_at:  time of the first refusal, or 0.
+    refusal:     the error number at the deadline, if no attempt can have taken effect.
     """
 
     change: KernelChange
@@ -49,6 +51,11 @@ class _Pending:
     retries: int = 0
     may_be_done: bool = False
     refused_at: float = 0.0
+    refusal: int = errno.EROFS
+
+    def timed_out(self) -> Failure:
+        """Return the failure of a change that is not attempted again, and has no stored outcome."""
+        return Failure(errno.ETIMEDOUT if self.may_be_done else self.refusal)
 
 
 class DaemonClient:
@@ -147,7 +154,7 @@ class DaemonClient:
     def _attempt(self, pending: _Pending) -> None:
         calls, now = self._calls, monotonic()
         if now >= pending.deadline:
-            self._finish(pending, Failure(errno.ETIMEDOUT))
+            self._finish(pending, pending.timed_out())
         elif calls is None or calls.is_dead():
             self._on_answer(pending, NoDaemon("the daemon is unreachable"))
         elif not pending.ident and (pending.retries or calls.hello.log_index_is_old(now)):
@@ -184,7 +191,6 @@ class DaemonClient:
         if not isinstance(answer, ClientError):
             self._finish(pending, answer["revision"])
         elif isinstance(verdict := self._judge(pending, answer), Failure):
-            verdict.unsure = pending.may_be_done and verdict.current is None  # a conflict holds for all attempts
             self._finish(pending, verdict)
         else:
             pending.retries += 1
@@ -193,32 +199,52 @@ class DaemonClient:
     def _judge(self, pending: _Pending, error: ClientError) -> float | Failure:
         """Return the seconds until the next attempt, or the failure if there is none."""
         pause = _retry_delay(pending.retries)
-        if isinstance(error, OutcomeUnknown):
-            if error.spent and not pending.may_be_done:  # the first attempt: refused, because the log was replaced
-                pending.ident = ""
-            elif error.expired:
-                return Failure(errno.ETIMEDOUT)
-            else:
-                pending.may_be_done = True
-        elif isinstance(error, NoDaemon | NoQuorum):
-            if not pending.may_be_done:
-                pending.refused_at = pending.refused_at or monotonic()
-                if monotonic() >= pending.refused_at + REFUSAL_TIMEOUT:
-                    return Failure(errno.EROFS)
-                pause = min(pause, MAX_RECONNECT_DELAY)
-            self._log.debug(f"daemon: retrying a change: {error.message}")
-        elif isinstance(error, LimitExceeded):
-            if error.details.get("errno") != "EAGAIN":
-                return failure_of(error)
-        elif error.spent:
+        if error.final:
+            pending.may_be_done = False
+        if error.spent and not pending.may_be_done:  # the log was replaced, or the chunks were dropped
             pending.ident = ""
-        else:
-            return failure_of(error)
+        elif isinstance(error, OutcomeUnknown):
+            pending.may_be_done = True
+            if error.expired:
+                return pending.timed_out()
+        elif not error.temporary:
+            return pending.timed_out() if pending.may_be_done else failure_of(error)
+        elif error.details.get("errno") == "EAGAIN":
+            pending.refusal = errno.EAGAIN
+        elif not pending.may_be_done:
+            pending.refused_at = pending.refused_at or monotonic()
+            if monotonic() >= pending.refused_at + REFUSAL_TIMEOUT:
+                return Failure(errno.EROFS)
+            pause = min(pause, MAX_RECONNECT_DELAY)
+        self._log.debug(f"daemon: retrying a change: {error.message}")
         return pause
 
     def _finish(self, pending: _Pending, result: int | Failure) -> None:
+        if isinstance(result, Failure) and pending.may_be_done:
+            for part in pending.change.parts:
+                if part["op"] == "mkdir" and is_lock(part["path"]):
+                    self._query_lock(part["path"], pending.ident, monotonic() + LOCK_TIMEOUT)
         self._system.on_changed(pending.change.token, result)
         self._pump()
+
+    def _query_lock(self, path: str, ident: str, until: float) -> None:
+        """Find out whether a mkdir that has timed out has taken a lock, which its caller will never release.
+
+        until: seconds on the monotonic clock. By then, the lock has expired.
+        """
+
+        def answered(answer: Mapping[str, Any] | ClientError) -> None:
+            if isinstance(answer, ClientError) or answer["outcome"] == "unknown":
+                if monotonic() < until:
+                    asyncio.get_running_loop().call_later(RETRY_DELAYS[-1], self._query_lock, path, ident, until)
+            elif answer["outcome"] == "done":
+                self._system.on_unwanted_lock(path, answer["revision"])
+                self._pump()
+
+        if self._calls is None or self._calls.ended.done():
+            answered(NoDaemon("the daemon is unreachable"))
+        else:
+            self._calls.call("fs_outcome", {"operation_id": ident}, DEFAULT_TIMEOUT, answered)
 
     # --- special files -------------------------------------------------------------------------------------------
 

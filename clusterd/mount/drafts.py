@@ -37,7 +37,7 @@ MAX_BYTES = 128 * KIB
 MAX_DRAFTS = 64
 
 _FIRST_NUMBER = 3 << 61  # inode numbers and revisions of drafts, beyond those of the store and of pending files
-_PASSING = (errno.EROFS, errno.ENOSPC, errno.EFBIG)  # refusals after which saving is tried again
+_PASSING = (errno.EROFS, errno.EAGAIN, errno.ENOSPC, errno.EFBIG)  # refusals after which saving is tried again
 
 Changed = Callable[[Result], None]
 
@@ -278,13 +278,14 @@ class Drafts:
             self._host.handles.renumber(before, inode)
             self._host.show(path, partial(self._continue, draft, then))
         else:  # the daemon is away: the node keeps the content, but further writes could not find the file
-            self._host.handles.fail(before, readers=False)
+            self._host.handles.detach(before)
             self._continue(draft, then)
 
     def _lose(self, draft: _Draft, problem: int, then: Callable[[], None]) -> None:
         """Drop a draft that the store will never accept, because its directory is gone, or that it may already have."""
-        self._host.handles.fail(self._file(draft).inode, readers=True)
-        self.lost.add(draft.path)
+        reported = errno.ETIMEDOUT if problem == errno.ETIMEDOUT else errno.EIO
+        self._host.handles.fail(self._file(draft).inode, reported)
+        self.lost.add(draft.path, reported)
         self._end(draft, problem)
         why = "may be lost: the cluster did not answer" if problem == errno.ETIMEDOUT else f"lost: {strerror(problem)}"
         self._host.out.append(LogLine(f"{draft.path}: temporary file {why}"))

@@ -56,14 +56,12 @@ class LogLine:
 class Failure:
     """A change that was refused, or whose outcome is unknown.
 
-    errno:   the error number for the calling program.
+    errno:   the error number for the calling program. It is ETIMEDOUT if, and only if, the outcome is unknown.
     current: the entry's current revision if a condition was not met, else None.
-    unsure:  True if only a retry was refused, so that an earlier attempt may have taken effect.
     """
 
     errno: int
     current: int | None = None
-    unsure: bool = False
 
 
 Output = Reply | Notification | Notice | KernelChange | Fetch | Timer | LogLine

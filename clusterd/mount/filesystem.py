@@ -22,6 +22,7 @@ from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import Notification
 from clusterd.mount.fuse.requests import Request
 from clusterd.mount.handles import Caller, Result
+from clusterd.mount.late_releases import Lock
 from clusterd.mount.mirror import File
 from clusterd.mount.nodes import ROOT, Inode
 
@@ -238,6 +239,10 @@ class FileSystem:
             self._waiting.append((token, revision, lambda: then(result)))
             self._answer_shown()
 
+    def on_unwanted_lock(self, path: str, revision: int) -> None:
+        """Release the lock that a failed mkdir has created at this revision, unless a program has renewed it."""
+        self._core.late_releases.add(Lock(path, revision))
+
     def on_timer(self) -> None:
         """Continue after the time that a `Timer` has requested."""
         self._core.drafts.on_timer()
@@ -285,7 +290,4 @@ class FileSystem:
             return
         core.out.extend(replies.invalidate_inode(number, -1) for number in (*core.root.links(), ROOT))
         self._modes = [node.number for node in core.nodes.all_nodes()]
-        if core.writable:
-            late, core.late_releases = core.late_releases, {}
-            for path, revision in late.items():
-                core.change({"op": "rm", "path": path, "only": "dir", "revision": revision}, lambda _: None)
+        core.late_releases.send()

@@ -63,6 +63,7 @@ class Handle:
     cached:     True if the file is read through the page cache.
     failed:     error number of a failed write or commit, or 0. After a failure, nothing more is committed, because the
                 content would be incomplete, or would appear even though the program has received an error.
+    detached:   True if the store has the file, but the mirror does not. Further writes fail.
     committing: True while a commit is in progress.
     waiting:    calls to continue after the commit.
     """
@@ -77,6 +78,7 @@ class Handle:
     cached: bool
     buffer: WriteBuffer | None = None
     failed: int = 0
+    detached: bool = False
     committing: bool = False
     waiting: deque[Callable[[], None]] = field(default_factory=deque)
 
@@ -130,6 +132,17 @@ class Handles:
         if flags & os.O_TRUNC:
             buffer.truncate()
         return self._add(node, file, thread, buffer), Opened.DIRECT_IO
+
+    def open_vanished(self, node: Inode, flags: int, thread: int) -> tuple[Handle, Opened]:
+        """Open a new, empty file that the mirror does not show."""
+        if flags & os.O_ACCMODE == os.O_RDONLY:
+            return self._open_reading(node, node.file, thread)
+        buffer = WriteBuffer(b"", new=False, append=bool(flags & os.O_APPEND))
+        handle = self._add(node, node.file, thread, buffer)
+        handle.detached = self._mirror.revision < node.file.revision
+        if flags & os.O_TRUNC and not handle.detached:
+            buffer.truncate()
+        return handle, Opened.DIRECT_IO
 
     def reserve(self, path: str, thread: int) -> None:
         """Prevent other threads from reading this path through the page cache until this thread has opened it.
@@ -253,6 +266,8 @@ class Handles:
 
     def _check_growth(self, handle: Handle, buffer: WriteBuffer, end: int, writing: bool = True) -> int:
         """Return an error number if the file would be too large, memory is low or a write has failed, else 0."""
+        if handle.detached:
+            handle.failed = handle.failed or errno.EIO
         if handle.failed:
             return handle.failed
         before = len(buffer.content)
@@ -395,7 +410,7 @@ class Handles:
         """
         for handle in self._open.values():
             if handle.buffer is not None and handle.inode and self._mirror.path_of(handle.inode) != handle.node.path:
-                handle.failed = errno.EIO
+                handle.failed = handle.failed or (errno.ETIMEDOUT if handle.committing else errno.EIO)
 
     def renumber(self, before: int, inode: int) -> None:
         """Continue the open files of a draft with the file that the store has created from it."""
@@ -403,14 +418,21 @@ class Handles:
             if handle.inode == before:
                 handle.inode = inode
 
-    def fail(self, inode: int, readers: bool) -> None:
-        """Fail further writes to a draft that has ended without a successor in the mirror.
+    def detach(self, inode: int) -> None:
+        """Fail the unsaved and further writes to a draft that the store has, but the mirror does not show."""
+        for handle in self._open.values():
+            if handle.buffer is not None and handle.inode == inode:
+                handle.detached = True
+                handle.failed = handle.failed or (errno.EIO if handle.buffer.changed else 0)
 
-        readers: True if its content may not be durable, so that fsync must also fail for programs that only read it.
+    def fail(self, inode: int, problem: int) -> None:
+        """Fail further writes to a lost draft, and fsync even for programs that only read it.
+
+        problem: the error number for programs whose writes are all in the draft. Later writes are certainly lost.
         """
         for handle in self._open.values():
-            if (readers or handle.buffer is not None) and handle.inode == inode:
-                handle.failed = errno.EIO
+            if handle.inode == inode:
+                handle.failed = errno.EIO if handle.buffer is not None and handle.buffer.changed else problem
 
     def _target_path(self, handle: Handle) -> str | None:
         """Return the path at which to save the buffer, or None if the writes are dropped because the file was removed.

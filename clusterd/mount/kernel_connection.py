@@ -17,12 +17,23 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from time import monotonic
 
-from clusterd.mount.fuse import replies
+from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import Feature, Notification, Reply
 from clusterd.mount.fuse.requests import Destroy, Forget, Initialize, Interrupt, Request
 from clusterd.mount.fuse.wire import HEAD, decode
 from transport.core import Log
 
+_CHANGES = (
+    requests.Create,
+    requests.Flush,
+    requests.Fsync,
+    requests.MakeDirectory,
+    requests.MakeNode,
+    requests.RemoveDirectory,
+    requests.Rename,
+    requests.SetAttributes,
+    requests.Unlink,
+)
 FEATURES = (
     Feature.ASYNC_READ
     | Feature.POSIX_LOCKS
@@ -215,7 +226,8 @@ class KernelConnection:
         except Exception as error:
             self._log_internal_error(error)
             if request is None or not isinstance(request.body, Forget | Interrupt):
-                self.send(replies.error(HEAD.unpack_from(data)[2], errno.EIO))
+                unknown = request is not None and isinstance(request.body, _CHANGES)  # it may have been passed on
+                self.send(replies.error(HEAD.unpack_from(data)[2], errno.ETIMEDOUT if unknown else errno.EIO))
 
     def _initialize(self, unique: int, offered: Initialize) -> None:
         """Negotiate the protocol version. A kernel with a newer major version repeats the request with MAJOR."""

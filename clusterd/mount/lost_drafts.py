@@ -6,6 +6,8 @@ must not put it in the place of a good file.
 
 from __future__ import annotations
 
+import errno
+
 from clusterd.mount.write_buffers import Part
 
 MAX_LOST = 4096
@@ -16,13 +18,13 @@ class LostDrafts:
     """A set of paths. A path stays until a program on this node removes its file or creates another."""
 
     def __init__(self) -> None:
-        self._paths: dict[str, bool] = {}  # path -> True if fsync of its directory has reported the loss
+        self._paths: dict[str, int] = {}  # path -> the error number for fsync of its directory, or 0 once reported
 
     def __contains__(self, path: str) -> bool:
         return path in self._paths
 
-    def add(self, path: str) -> None:
-        self._paths[path] = False
+    def add(self, path: str, problem: int) -> None:
+        self._paths[path] = problem
         if len(self._paths) > MAX_LOST:
             del self._paths[next(iter(self._paths))]
 
@@ -39,8 +41,8 @@ class LostDrafts:
         elif op in ("rm", "mkdir") or (op == "put" and not part.get("revision")):
             self.discard(path)
 
-    def report(self, directory: str) -> bool:
-        """Return True if a draft in this directory was lost since the last call for it."""
-        new = [at for at, reported in self._paths.items() if not reported and at.rpartition("/")[0] == directory]
-        self._paths.update(dict.fromkeys(new, True))
-        return bool(new)
+    def report(self, directory: str) -> int:
+        """Return an error number if a draft in this directory was lost since the last call for it, else 0."""
+        new = {at: problem for at, problem in self._paths.items() if problem and at.rpartition("/")[0] == directory}
+        self._paths.update(dict.fromkeys(new, 0))
+        return errno.ETIMEDOUT if errno.ETIMEDOUT in new.values() else next(iter(new.values()), 0)

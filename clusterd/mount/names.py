@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import stat
 
-from cfs.tree.locks import is_lock
 from clusterd.mount import attributes
 from clusterd.mount.context import Core, Handler
 from clusterd.mount.events import Failure
@@ -65,10 +64,11 @@ def _make(core: Core, request: Request, name: bytes, part: Part) -> None:
     def made(result: Result) -> None:
         if isinstance(result, Failure):
             core.reply_error(request, errno.EEXIST if result.current is not None else result.errno)
-        elif (node := core.node_in(request.node, path)) is None:
-            core.reply_error(request, errno.ENOENT)
-        else:
-            core.reply_entry(request, node)
+            return
+        node, directory = core.node_in(request.node, path), part["op"] == "mkdir"
+        if node is None or node.file.directory != directory:
+            node = core.add_vanished(path, directory, result)
+        core.reply_entry(request, node)
 
     if core.nodes.at_path(path) is not None:
         core.reply_error(request, errno.EEXIST)
@@ -106,20 +106,23 @@ def _unlink_committed(core: Core, request: Request, path: str) -> None:
 def _remove_directory(core: Core, request: Request, body: requests.RemoveDirectory) -> None:
     """Remove a directory.
 
-    If the directory is a lock and the tree is read-only, the lock is released once the tree is writable again.
+    If it is a lock that cannot be released now, it is released later (late_releases.py).
     """
-    directory = core.nodes.get(request.node)
-    if directory is not None and not core.writable:
-        path = f"{directory.path}/{body.name.decode(errors='replace')}"
-        file = core.mirror.find(path)
-        ours = core.mirror.mark is not None and file is not None and file.writer == core.mirror.mark["node_id"]
-        if is_lock(path) and file is not None and ours and core.mirror.is_empty(path):
-            core.late_releases[path] = file.revision
+    directory, name = core.nodes.get(request.node), body.name.decode(errors="replace")
+    lock = core.late_releases.find_own(f"{directory.path}/{name}") if directory is not None else None
+
+    def removed(result: Result) -> None:
+        core.reply_when_changed(request)(result)
+        if lock is not None:
+            core.late_releases.on_result(lock, result)
+
+    if lock is not None and not core.writable:
+        core.late_releases.add(lock)
     found = core.resolve_name(request, body.name, making=True)
     if found is not None and any(core.nodes.pending(found)):
         core.reply_error(request, errno.ENOTEMPTY)
     elif found is not None:
-        core.change({"op": "rm", "path": found, "only": "dir"}, core.reply_when_changed(request))
+        core.change({"op": "rm", "path": found, "only": "dir"}, removed)
 
 
 def _rename(core: Core, request: Request, body: requests.Rename) -> None:

@@ -102,10 +102,10 @@ class Nodes:
             return node
         return self._add(file, file.inode, pending=False)
 
-    def add_retired_directory(self, directory: File) -> Inode:
-        """Create another node for a directory, retired from the start so that no other lookup finds it."""
+    def add_retired(self, file: File) -> Inode:
+        """Create another node for an entry, retired from the start so that no other lookup finds it."""
         self._last += 1
-        node = Inode(self._last, directory.path, directory, directory.inode, retired=True)
+        node = Inode(self._last, file.path, file, file.inode, retired=True)
         self._by_number[node.number] = node
         self._retired.add(node)
         return node

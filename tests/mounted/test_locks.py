@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import resource
 
 import pytest
 
@@ -66,3 +67,15 @@ def test_another_nodes_lock_cannot_be_released_without_quorum(locks: Nodes) -> N
     (locks[1] / "after").write_bytes(b"x")
     wait_until((locks[2] / "after").exists, "what came after")
     (locks[2] / "priv/lock/theirs").rmdir()
+
+
+def test_a_failing_disk_leaves_the_outcome_unknown_and_no_lock(locks: Nodes) -> None:
+    """The other nodes carry out a mkdir that node 1 cannot store. It releases the lock when its disk works again."""
+    pid, unlimited = locks.cluster.pid(1), resource.RLIM_INFINITY
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (0, unlimited))
+    try:
+        assert outcome(lambda path: path.mkdir(), locks[1] / "priv/lock/unseen") == "ETIMEDOUT"
+        assert (locks[2] / "priv/lock/unseen").is_dir()
+    finally:
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (unlimited, unlimited))
+    wait_until(lambda: not (locks[2] / "priv/lock/unseen").exists(), "the lock is free")

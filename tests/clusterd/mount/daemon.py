@@ -106,19 +106,21 @@ class Mount(Vfs):
         else:
             self.held.append(change)
 
+    def apply(self, change: KernelChange) -> int | Failure:
+        """Apply a change to the store and return its result, without informing any mount."""
+        try:
+            operation = operation_of(change, fresh_id())
+        except ValidationError:  # the daemon rejects the request
+            return Failure(errno.EIO)
+        operation.writer, operation.time = self.node, operation.time or 1000
+        return answer_of(operation, run(self.store.state, operation)[0].result)
+
     def answer(self, change: KernelChange, first: bool = False) -> None:
         """Apply a change and send its result to the mount.
 
         first: the result arrives before the tree shows the change.
         """
-        try:
-            operation = operation_of(change, fresh_id())
-        except ValidationError:  # the daemon rejects the request
-            self.system.on_changed(change.token, Failure(errno.EIO))
-            self.pump()
-            return
-        operation.writer, operation.time = self.node, operation.time or 1000
-        result = answer_of(operation, run(self.store.state, operation)[0].result)
+        result = self.apply(change)
         if first:
             self.system.on_changed(change.token, result)
             self.pump()

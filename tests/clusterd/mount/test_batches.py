@@ -69,14 +69,13 @@ def test_other_changes_neither_wait_nor_overtake(store: Store, path: str, size: 
     assert sent(mount) == [["a"], ["b"], [path]]
 
 
-@pytest.mark.parametrize("failure", [Failure(errno.ETIMEDOUT), Failure(errno.ENOSPC, unsure=True)])
-def test_an_unknown_outcome_concerns_only_what_was_sent(store: Store, failure: Failure) -> None:
+def test_an_unknown_outcome_concerns_only_what_was_sent(store: Store) -> None:
     """A batch that may have been applied is not sent again, and the writes behind it do not wait as long again."""
     mount, ends = writing(store, "a", "b", "c")
     assert mount.held is not None
     mount.answer(mount.held.pop())
     ends.append(begun(mount, mount.save(9, "d", b"d"), 9))
-    mount.system.on_changed(mount.held.pop().token, failure)
+    mount.system.on_changed(mount.held.pop().token, Failure(errno.ETIMEDOUT))
     mount.pump()
     assert [end and end.errno for (end,) in ends] == [None, errno.ETIMEDOUT, errno.ETIMEDOUT, errno.EROFS]
     assert mount.held == []

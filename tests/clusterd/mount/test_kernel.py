@@ -18,7 +18,7 @@ from clusterd.mount.kernel_connection import FEATURES, OLDEST, PER_TURN, POLL_SE
 from tests.clusterd.mount.recorded import request
 from tests.transport.security.world import ListLog
 
-INIT, FORGET, STATFS, OPEN = 26, 2, 17, 14
+INIT, FORGET, STATFS, OPEN, UNLINK = 26, 2, 17, 14, 10
 EIO = replies.error(3, errno.EIO)
 
 
@@ -39,7 +39,7 @@ class Other:
 
     def serve(self, request: requests.Request) -> None:
         self.served.append(request)
-        if isinstance(request.body, requests.Open | requests.Forget):
+        if isinstance(request.body, requests.Open | requests.Forget | requests.Unlink):
             raise ZeroDivisionError
         self.kernel.send(replies.empty(request.unique))
 
@@ -85,6 +85,10 @@ async def test_internal_error_fails_one_request_only(other: Other):
     assert await other.asks(request(STATFS, "")) == replies.empty(3)
     (line,) = other.log.lines
     assert "ZeroDivisionError" in line and "in serve" in line
+
+
+async def test_internal_error_in_a_change_leaves_its_outcome_unknown(other: Other):
+    assert await other.asks(request(UNLINK, "6100")) == replies.error(3, errno.ETIMEDOUT)
 
 
 async def test_failed_forget_is_not_answered(other: Other):

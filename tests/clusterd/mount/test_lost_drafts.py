@@ -120,7 +120,7 @@ def test_fsync_of_a_reader_reports_the_loss(store: Store) -> None:
     mount = draft(store.mount())
     file = mount.run(ME, mount.open(ME, DRAFT))
     lose(mount)
-    assert refused(lambda: mount.run(ME, mount.fsync(file))) == "EIO"
+    assert refused(lambda: mount.run(ME, mount.fsync(file))) == "ETIMEDOUT"
     assert mount.run(ME, mount.read(file)) == b"new"
 
 
@@ -128,7 +128,7 @@ def test_fsync_of_the_directory_reports_the_loss_once(store: Store) -> None:
     """No program can remove the lost name, so the error must not stay."""
     mount = lose(draft(store.mount()))
     mount.run(ME, mount.sync_directory("dir"))
-    assert refused(lambda: mount.run(ME, mount.sync_directory(""))) == "EIO"
+    assert refused(lambda: mount.run(ME, mount.sync_directory(""))) == "ETIMEDOUT"
     mount.run(ME, mount.sync_directory(""))
 
 

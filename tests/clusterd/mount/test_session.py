@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from cfs.errors import Expired, NoSuchEntry
+from cfs.errors import Conflict, Denied, DiskFailed, Expired, NoSpace, NoSuchEntry, StagingGone
 from clusterd.client import protocol
 from clusterd.control import frames
 from clusterd.control.codes import PROTOCOL
-from clusterd.control.errors import describe
+from clusterd.control.errors import ConfigRefused, describe
 from clusterd.control.tree_steps import mark_of, step
 from clusterd.handlers.tree_stream import PIECE, events
 from clusterd.mount import daemon_client
@@ -25,7 +25,7 @@ from tests.clusterd.mount.daemon import Store
 from tests.clusterd.mount.test_filesystem import ME, begun
 from tests.harness.waiting import wait_until_async
 from tests.transport.security.world import ListLog
-from transport.errors import ClusterError, NoQuorum, OutcomeUnknown
+from transport.errors import ClusterError, NoQuorum, OutcomeUnknown, QueueFull, Refused
 
 HANG_UP, SILENCE = "hang up", "silence"
 HELLO = {"hello": PROTOCOL, "version": "1", "node": {"id": 1, "name": "n1"}, "cluster": "c", "may": ["write"]}
@@ -91,15 +91,17 @@ class Daemon:
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
         if isinstance(answer, ClusterError):
             send({"id": ident, "error": describe(answer, 1)})
+        elif isinstance(answer, dict):
+            send({"id": ident, "ok": answer})
         elif answer not in (HANG_UP, SILENCE):
             send({"id": ident, "ok": {"revision": answer}})
         return bool(answer != HANG_UP)
 
-    async def outcome(self, *answers: Any) -> object:
+    async def outcome(self, *answers: Any, part: Any = None) -> object:
         """Make a change that gets these answers, and return its result."""
         self.answers, result = list(answers), asyncio.get_running_loop().create_future()
         self.mount.system.on_changed = lambda _, outcome: result.set_result(outcome)  # type: ignore[assignment,method-assign]
-        self.session.change(KernelChange(1, []))
+        self.session.change(KernelChange(1, [part] if part else []))
         return await asyncio.wait_for(result, 10)
 
 
@@ -200,7 +202,7 @@ async def test_change_with_an_id_of_an_old_history(daemon: Daemon) -> None:
     daemon.log_index = 0xABC
     assert await daemon.outcome(STALE, 77) == 77
     assert [ident.partition("-")[2] for ident in daemon.ids] == ["1", "abc"]
-    assert await daemon.outcome(OutcomeUnknown("gone"), STALE, 77) == Failure(errno.ETIMEDOUT, unsure=True)
+    assert await daemon.outcome(OutcomeUnknown("gone"), STALE, 77) == Failure(errno.ETIMEDOUT)
 
 
 async def test_a_change_is_repeated_on_the_next_connection_with_its_id(daemon: Daemon) -> None:
@@ -209,10 +211,54 @@ async def test_a_change_is_repeated_on_the_next_connection_with_its_id(daemon: D
     assert daemon.ids == [daemon.ids[0]] * 2
 
 
-async def test_a_refusal_after_an_unknown_outcome_is_unsure(daemon: Daemon) -> None:
+def final(refusal: Refused) -> Refused:
+    refusal.final = True
+    return refusal
+
+
+LOST, FULL, UNKNOWN = OutcomeUnknown("a new ring"), DiskFailed("the disk is full"), Failure(errno.ETIMEDOUT)
+
+
+@pytest.mark.parametrize(
+    ("answers", "result"),
+    [
+        ([LOST, FULL], UNKNOWN),
+        ([HANG_UP, FULL], UNKNOWN),
+        ([LOST, NoQuorum("alone")], UNKNOWN),
+        ([LOST, QueueFull("busy")], UNKNOWN),
+        ([HANG_UP, Denied("the rights have changed")], UNKNOWN),
+        ([HANG_UP, ConfigRefused("this version is already active")], UNKNOWN),
+        ([HANG_UP, Conflict("checked before it was proposed", 5)], UNKNOWN),
+        ([LOST, NoSpace("no room for a chunk")], UNKNOWN),
+        ([LOST, FULL, FULL, 77], 77),
+        ([LOST, FULL, final(NoSuchEntry("gone"))], Failure(errno.ENOENT)),
+        ([HANG_UP, final(Conflict("changed", 5))], Failure(errno.ESTALE, 5)),
+        ([LOST, final(StagingGone("dropped")), NoQuorum("alone")], Failure(errno.EROFS)),
+        ([NoSuchEntry("gone")], Failure(errno.ENOENT)),
+        ([FULL], Failure(errno.EROFS)),
+        ([QueueFull("busy")], Failure(errno.EAGAIN)),
+        ([STALE], Failure(errno.EROFS)),
+    ],
+    ids=lambda value: "-".join(type(one).__name__ for one in value) if isinstance(value, list) else "",
+)
+async def test_only_an_unknown_outcome_is_reported_as_such(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch, answers: list[Any], result: object
+) -> None:
+    """The refusal of a retry proves nothing about an earlier attempt. The time is up after the last answer."""
+    monkeypatch.setattr(daemon_client, "monotonic", lambda: 1.0 if len(daemon.ids) <= len(answers) else 1000.0)
     await daemon.start()
-    assert await daemon.outcome(NoSuchEntry("gone")) == Failure(errno.ENOENT)
-    assert await daemon.outcome(HANG_UP, NoSuchEntry("gone")) == Failure(errno.ENOENT, unsure=True)
+    assert await daemon.outcome(*answers) == result
+
+
+async def test_a_lock_that_was_taken_after_all_is_reported(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The mount asks for the outcome of the failed mkdir until the daemon knows it."""
+    unwanted: list[tuple[str, int]] = []
+    monkeypatch.setattr(daemon.mount.system, "on_unwanted_lock", lambda *lock: unwanted.append(lock))
+    await daemon.start()
+    later = NoQuorum("catching up"), {"outcome": "unknown"}, {"outcome": "done", "revision": 77}
+    assert await daemon.outcome(LOST, STALE, *later, part={"op": "mkdir", "path": "priv/lock/a"}) == UNKNOWN
+    await wait_until_async(lambda: unwanted)
+    assert (unwanted, daemon.requests[2:], len(set(daemon.ids))) == ([("priv/lock/a", 77)], ["fs_outcome"] * 3, 1)
 
 
 async def test_calls_to_a_silent_daemon_end(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
