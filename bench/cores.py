@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from cfs.events import Outcome
-from cfs.log.disk_requests import AppendLog, Checkpoint, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, ProbeDisk, ReplaceStore, TruncateTail
 from cfs.tree.operations import Kind, Operation
 from clusterd.config.authkey import public_half
 from clusterd.config.schema import NodeSelector, load_config
@@ -60,7 +60,7 @@ class Machine:
         while (event := node.next_event()) is not None:
             if isinstance(event, GroupMessage):
                 self.delivered += 1
-            elif isinstance(event, AppendLog | ReplaceStore | Checkpoint | TruncateTail):
+            elif isinstance(event, AppendLog | ReplaceStore | Checkpoint | TruncateTail | ProbeDisk):
                 self.answers.append((event.receipt, None))
             elif isinstance(event, Outcome):
                 self.outcomes += 1

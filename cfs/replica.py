@@ -40,7 +40,7 @@ from cfs.replication.leader_choice import local_mode_ring, name_nodes
 from cfs.replication.local_store import LocalStore
 from cfs.replication.manual_recovery import ManualRecovery
 from cfs.replication.pending import PendingRequests
-from cfs.replication.primary import Primary
+from cfs.replication.primary import Primary, has_majority
 from cfs.replication.replica_view import ReplicaView
 from cfs.replication.ring_session import ReplicaContext, RingSession
 from cfs.replication.short_reports import read_marks
@@ -146,6 +146,9 @@ class Replica(ReplicaView):
             self._start_session(Primary(ring, change.members, self.settings.local_mode))
             self._pending.reads.restart()
             self._recovery.on_configuration(change, self.disk_trouble())
+            may_tie = self._device.configured and self._store.health is wire.Health.GOOD
+            if may_tie and not has_majority(change.members, self.log.data_sets(self.committed)):
+                self._store.durability.probe(now)  # the arbiter must not record a half that cannot write
         self._update()
 
     def sync_state(self) -> bytes:
@@ -359,6 +362,12 @@ class Replica(ReplicaView):
                 self._pending.on_tree_replaced(self.state)
             self._session.on_store_replaced(replaced)
 
+    def probe_disk(self, now: float) -> None:
+        """Test the disk with a small write. A StatusChanged event follows if it fails or hangs."""
+        self._on_input(now)
+        self._store.durability.probe(now)
+        self._update()
+
     def start_read(self, token: int, now: float) -> None:
         """Start a linearizable read. ReadReady(token) or ReadFailed(token) follows."""
         self._on_input(now)
@@ -393,7 +402,8 @@ class Replica(ReplicaView):
         if self._due_known:
             return self._due
         turn = self._last_turn + PAUSE if self._busy else None
-        self._due = earliest(self._pending.next_deadline(), turn, self._session.next_timeout())
+        stall = self._store.durability.stall_deadline() if self._last_summary[0] != "disk_error" else None
+        self._due = earliest(self._pending.next_deadline(), turn, stall, self._session.next_timeout())
         self._due_known = True
         return self._due
 

@@ -14,7 +14,7 @@ from random import Random
 
 from bench.scale.costs import Costs, Seen, row, work_counters
 from bench.scale.lan import Processors, Wire
-from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ProbeDisk, ReplaceStore, TruncateTail
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged
@@ -191,7 +191,7 @@ class Machine:
             return
         for event in events:
             match event:
-                case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit():
+                case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit() | ProbeDisk():
                     self._storage.request(event)
                 case Persist() | SaveState() | RemovalsChanged() | KeysChanged() | ConfigApplied():
                     self._files.write(event)

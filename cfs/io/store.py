@@ -35,6 +35,7 @@ from cfs.log.disk_requests import (
     Checkpoint,
     DiskRequest,
     MarkCommit,
+    ProbeDisk,
     ReplaceStore,
     StoreHealth,
     StoreImage,
@@ -48,6 +49,7 @@ COMMIT_MARK_DELAY = 1.0  # seconds until a commit mark is written without an app
 NAP = 0.25  # seconds after an append until the worker looks for commit marks, which did not wake it
 GROUP_BYTES = 4 << 20  # a new frame begins after this many bytes of record bodies
 PROBE_BYTES = 64 << 10  # a disk with less free space still counts as full
+ROUTINE_PROBE_BYTES = 4 << 10  # written by ProbeDisk, which an idle node requests all day
 
 AnswerCallback = Callable[[list[tuple[int, str | None]]], None]
 # Every exception raised by a request becomes its answer, because the replica waits for each answer.
@@ -223,6 +225,8 @@ class Store:
             self._append_group(item)
         elif isinstance(item, MarkCommit):
             self._on_mark_commit(item)
+        elif isinstance(item, ProbeDisk):  # it must not wait for a checkpoint, or the disk would seem to hang
+            self._answer_probe(item)
         else:
             self._finish_checkpoint()
             if isinstance(item, _Stop):
@@ -506,13 +510,24 @@ class Store:
             generations.clean_up(self.root, self._generation.number)  # leftovers may fill the disk
         else:
             generations.roll_back(self.root, self._initial_state)
-        path = self.root / "probe"
-        try:
-            files.write_new(path, bytes(PROBE_BYTES))
-        finally:
-            path.unlink(missing_ok=True)
+        self._write_probe(PROBE_BYTES)
         if self._generation is not None:
             self._generation.log.repair()
+
+    def _answer_probe(self, request: ProbeDisk) -> None:
+        try:
+            if self._failure is None:
+                self._write_probe(ROUTINE_PROBE_BYTES)
+        except OSError as problem:
+            self._on_disk_error(problem)
+        self._answers.append((request.receipt, self._failure))
+
+    def _write_probe(self, size: int) -> None:
+        path = self.root / "probe"
+        try:
+            files.write_new(path, bytes(size))
+        finally:
+            path.unlink(missing_ok=True)
 
 
 def _error_text(problem: Exception, prefix: str = "") -> str:

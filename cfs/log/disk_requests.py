@@ -107,10 +107,17 @@ class Checkpoint:
     lineage: Lineage
 
 
+@dataclass(frozen=True, slots=True)
+class ProbeDisk:
+    """Writes and syncs a small file beside the store, to find out whether the disk works. The store is not changed."""
+
+    receipt: int
+
+
 CHECKPOINT_BYTES = 16 << 20
 CHECKPOINT_RECORDS = 20_000
 
-DiskRequest = AppendLog | MarkCommit | TruncateTail | ReplaceStore | Checkpoint
+DiskRequest = AppendLog | MarkCommit | TruncateTail | ReplaceStore | Checkpoint | ProbeDisk
 
 
 class StoreHealth(StrEnum):

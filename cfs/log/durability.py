@@ -15,13 +15,15 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass, replace
+from types import UnionType
 
-from cfs.log.disk_requests import AppendLog, Checkpoint, DiskRequest, MarkCommit, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, DiskRequest, MarkCommit, ProbeDisk, ReplaceStore, TruncateTail
 from cfs.log.log import ReplicatedLog
 from cfs.log.records import Lineage, LogPosition, RecordKind
 from cfs.tree.entries import StateDelta
 
 STALL_TIMEOUT = 2.0  # seconds without an answer after which the disk counts as hung
+REPLACE_STALLS = 2  # a replacement of the whole store may take this many times as long
 MAX_BATCH = 4 << 20  # a new append begins after this many bytes of record bodies
 MAX_OUTSTANDING = 16 << 20  # no more appends are requested while this many bytes of record bodies are unanswered
 
@@ -130,6 +132,12 @@ class DurabilityTracker:
         self._checkpointing = True
         self._enqueue(receipt, Checkpoint(receipt, delta, position, lineage), 0, now)
 
+    def probe(self, now: float) -> None:
+        """Request a probe, unless one is pending or the disk is known not to work."""
+        if not self.is_unavailable(now) and not self.replacing and self.pending_since(ProbeDisk) is None:
+            receipt = self._next_receipt()
+            self._enqueue(receipt, ProbeDisk(receipt), 0, now)
+
     @property
     def checkpointing(self) -> bool:
         return self._checkpointing
@@ -196,7 +204,7 @@ class DurabilityTracker:
         self._committed = self._marked = committed
 
     def is_stalled(self, now: float) -> bool:
-        """Return True if the oldest pending append or truncation has exceeded STALL_TIMEOUT."""
+        """Return True if a pending request has taken so long that the disk counts as hung."""
         due = self.stall_deadline()
         return due is not None and now >= due
 
@@ -204,19 +212,18 @@ class DurabilityTracker:
         """Return True if the disk has failed or is not answering."""
         return bool(self.failure) or self.is_stalled(now)
 
-    def replacing_since(self) -> float | None:
-        """Return the time at which the store's replacement was requested, or None if none is in progress."""
-        for one in self._pending.values():
-            if isinstance(one.request, ReplaceStore):
-                return one.since
-        return None
+    def pending_since(self, kind: type | UnionType) -> float | None:
+        """Return the time of the oldest pending request of this kind, or None if there is none."""
+        return next((one.since for one in self._pending.values() if isinstance(one.request, kind)), None)
 
     def stall_deadline(self) -> float | None:
-        """Return the time at which the oldest pending append or truncation exceeds STALL_TIMEOUT.
+        """Return the time from which the disk counts as hung unless it answers; None if nothing is pending.
 
-        Return None if neither is pending. Store replacements and checkpoints may take any amount of time.
+        Checkpoints may take any amount of time, because no write waits for them.
         """
         for one in self._pending.values():
-            if isinstance(one.request, AppendLog | TruncateTail):
+            if isinstance(one.request, ReplaceStore):
+                return one.since + REPLACE_STALLS * STALL_TIMEOUT
+            if not isinstance(one.request, Checkpoint):
                 return one.since + STALL_TIMEOUT
         return None

@@ -116,6 +116,7 @@ class LocalStore:
         nodes: dict[NodeId, int],
         seen: dict[NodeId, Mark],
         me: NodeId,
+        now: float,
         device: bool = False,
         unbroken: bool = False,
     ) -> Report:
@@ -136,7 +137,7 @@ class LocalStore:
             known = dict(sorted(known.items(), key=lambda one: one[1])[-MAX_NODES:])
         return Report(
             health=Health.LOST if self.replacing else self.health,
-            disk_ok=not self.durability.failure and not self.replacing,
+            disk_ok=not self.durability.is_unavailable(now) and not self.replacing,
             nodes=nodes,
             rank=log.rank(),
             end=log.end,

@@ -34,6 +34,12 @@ def has_half(nodes: Collection[NodeId], data_set: DataSet) -> bool:
     return 2 * votes_of(nodes, data_set) >= total_votes(data_set)
 
 
+def has_majority(nodes: Collection[NodeId], sets: DataSets) -> bool:
+    """Return True if these nodes have more than half of the votes, of the active voter set and of a pending one."""
+    active, pending = sets
+    return all(2 * votes_of(nodes, one) > total_votes(one) for one in ((active, pending[1]) if pending else (active,)))
+
+
 def majority_index(claims: dict[NodeId, int], data_set: DataSet, members: tuple[NodeId, ...]) -> int:
     """Return the highest index that a required set of voters claims to have on disk (see `is_required_set`)."""
     whole = held = 0
@@ -59,6 +65,8 @@ class Primary:
     first_report:    the report that was delivered first; None until then.
     attempt:         number of leader elections so far.
     claims:          member -> the highest log index that it claims to have on disk.
+    failed_disks:    the members that cannot store writes: their disk has failed or hangs, or they have fallen behind.
+                     Their report or a LOST shows it, and their next READY ends it.
     needs:           member -> its NEED, for members that have not received the requested transfer, in order of
                      request.
     transfer_number: the number of the last START.
@@ -86,7 +94,7 @@ class Primary:
         self.transfer_number = 0
         self.source: NodeId | None = None
         self.target: NodeId | None = None
-        self._failed_disks: set[NodeId] = set()
+        self.failed_disks: set[NodeId] = set()
 
     def on_report(self, sender: NodeId, report: Report) -> bool:
         """Store a member's report.
@@ -112,7 +120,7 @@ class Primary:
         self.ready.clear()
         self.needs.clear()
         self.source = self.target = None  # chunks from before this choice may still arrive
-        self._failed_disks = {node for node, one in self.reports.items() if not one.disk_ok}
+        self.failed_disks = {node for node, one in self.reports.items() if not one.disk_ok}
         narrow = self.choice.kind is EpochKind.NARROW
         pending = self.choice.pending
         self.latest_data_set = pending[1] if pending and not narrow else self.choice.data_set
@@ -125,12 +133,12 @@ class Primary:
             return False
         if self.opened:
             self.ready.add(sender)
-            self._failed_disks.discard(sender)
+            self.failed_disks.discard(sender)
             return False
         if (message.index, message.chain) != (choice.base.index, choice.base.chain):
             return False
         self.ready.add(sender)
-        self._failed_disks.discard(sender)
+        self.failed_disks.discard(sender)
         if not self._can_open(choice):
             return False
         self.opened = True
@@ -141,12 +149,12 @@ class Primary:
     def on_lost(self, sender: NodeId) -> None:
         self.ready.discard(sender)
         if sender in self.members:
-            self._failed_disks.add(sender)
+            self.failed_disks.add(sender)
 
     def _can_open(self, choice: LeaderChoice) -> bool:
         required = {node for node in choice.good if node in choice.data_set.votes}
         if choice.kind is EpochKind.NARROW:
-            required -= self._failed_disks
+            required -= self.failed_disks
             return bool(votes_of(required, choice.data_set)) and required <= self.ready
         if choice.witnessed and choice.half and not required <= self.ready:
             return False  # less than half of the data never opens a primary
@@ -220,10 +228,10 @@ class Primary:
         """Return True if this voter set may be logged now."""
         return self.opened and not self.narrow and (not self.witnessed or has_half(self.holders, data_set))
 
-    def progress(self) -> tuple[int, bool, int, int]:
-        """Return a value that changes whenever a member becomes ready, or has the open epoch on disk."""
+    def progress(self) -> tuple[int, bool, int, int, int]:
+        """Return a value that changes whenever a member becomes ready, has the open epoch on disk, or fails."""
         holding = sum(claim >= self.first_index for claim in self.claims.values()) if self.opened else 0
-        return self.attempt, self.opened, len(self.ready), holding
+        return self.attempt, self.opened, len(self.ready), holding, len(self.failed_disks)
 
     def can_commit(self, sets: DataSets) -> bool:
         """Return True if the ready members form a required set, so a write could be committed now."""

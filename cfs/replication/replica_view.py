@@ -13,7 +13,7 @@ from cfs.replication.local_store import LocalStore
 from cfs.replication.manual_recovery import ManualRecovery, RecoverySurvey
 from cfs.replication.primary import Primary
 from cfs.replication.ring_session import RingSession
-from cfs.replication.witness import QuorumDevice, lacks_holders, member_stores
+from cfs.replication.witness import QuorumDevice, lacks_holders, reported_stores
 from cfs.tree.state import TreeState
 from transport.errors import Refused
 from transport.ids import NodeId
@@ -67,6 +67,11 @@ class ReplicaView(Service):
         primary = self._primary
         return tuple(sorted(primary.ready)) if self._session.catchup.whole and primary.opened else ()
 
+    @property
+    def failed_disks(self) -> frozenset[NodeId]:
+        """The members that cannot store writes, for example because their disk is full or hangs."""
+        return frozenset(self._primary.failed_disks)
+
     def is_readable(self) -> bool:
         """Return True if local reads from `state` are allowed."""
         return not self.read_refusal()
@@ -108,7 +113,7 @@ class ReplicaView(Service):
         A StatusChanged event follows whenever this changes while a quorum device is configured.
         """
         sets = self._data_sets()
-        return None if sets is None else member_stores(self._primary, sets)
+        return None if sets is None else reported_stores(self._primary, sets)
 
     def _data_sets(self) -> tuple[DataSet, ...] | None:
         """Return the voter sets that must each have enough votes; None until all members have reported."""

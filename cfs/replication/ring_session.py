@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from math import inf
 
 from cfs.events import Claim, Event, StoreSettings
+from cfs.log.disk_requests import ProbeDisk, ReplaceStore
 from cfs.log.durability import STALL_TIMEOUT
 from cfs.log.log import Mark
 from cfs.log.records import RecordKind
@@ -94,6 +95,7 @@ class RingSession:
         self._logger = context.logger
         self._reports_short = waits_for_barrier(self.me, primary.members)
         self._reported = False
+        self._disk_worked = True  # as far as the members know
         self._claimed: int | None = None
         self._unclaimed: deque[tuple[int, NodeId]] = deque(maxlen=_MAX_UNCLAIMED)  # where other members' writes end
         self._scrubs_left = 0  # parts of the tree to check in the next turns
@@ -121,11 +123,10 @@ class RingSession:
 
     def next_timeout(self) -> float | None:
         """Return the time at which `update` must be called even if no message arrives."""
-        stall = self._store.durability.stall_deadline() if self._readiness.announced else None
         if self.closed:
-            return stall
+            return None
         report = self._report_at() if self._owes_report else None
-        return earliest(stall, report, self.catchup.retry_at, self._comparison.due(self.catchup.whole))
+        return earliest(report, self.catchup.retry_at, self._comparison.due(self.catchup.whole))
 
     @property
     def _owes_report(self) -> bool:
@@ -135,10 +136,10 @@ class RingSession:
     def _report_at(self) -> float:
         """Return the time at which to send the report.
 
-        The report is delayed while the store is being replaced, but only briefly, because no primary can open without
-        the report.
+        The report is delayed while the store is being replaced or the disk is being probed, but only briefly, because
+        no primary can open without the report.
         """
-        since = self._store.durability.replacing_since()
+        since = self._store.durability.pending_since(ReplaceStore | ProbeDisk)
         return -inf if since is None else since + STALL_TIMEOUT
 
     @property
@@ -264,6 +265,7 @@ class RingSession:
         choice = primary.choice
         assert choice is not None
         self._start_attempt()
+        self._disk_worked = primary.reports[self.me].disk_ok or store.replacing
         if store.health is Health.GOOD and self.me in choice.rolled_back:
             # Do this even if no primary opens: the members that noticed the rollback may be absent from the next ring.
             store.mark_lost(choice.base)
@@ -322,9 +324,10 @@ class RingSession:
 
     def update(self, now: float) -> None:
         """Take every action that the latest input has made possible. The session must not be closed."""
+        self._report_disk(now)
         if self._owes_report and now >= self._report_at():
             self._reported = True
-            self._send_report()
+            self._send_report(now)
         may_open = not self.device.refusal(self.primary, self._store.log)
         self._readiness.update(self.quorate and may_open, now)  # LOST before NEED: ready members get no transfer
         self.catchup.request_transfer(now)
@@ -358,10 +361,25 @@ class RingSession:
         self._commit()
         self._comparison.update(True, now)
 
-    def _send_report(self) -> None:
+    def _report_disk(self, now: float) -> None:
+        """Inform the members if this node's disk has failed or works again, where READY and LOST would not do so."""
+        primary, works = self.primary, not self._store.durability.is_unavailable(now)
+        if primary.choice is None or works == self._disk_worked:
+            return
+        self._disk_worked = works
+        if works:
+            if primary.choice.half:  # READY needs the arbiter's vote, which needs this disk
+                self.report_again()
+            return
+        if not self._readiness.announced:
+            self._send(wire.Lost())
+        if primary.narrow and primary.reports[self.me].disk_ok:  # the others may be waiting for this node's READY
+            self.report_again()
+
+    def _send_report(self, now: float) -> None:
         device = self.device
         report = self._store.make_report(
-            self._data_set.nodes, self._seen_claims, self.me, device.configured, device.unbroken
+            self._data_set.nodes, self._seen_claims, self.me, now, device.configured, device.unbroken
         )
         if self._reports_short and self.shown_marks is not None:
             report = shorten(report, self.shown_marks, self.primary)

@@ -40,15 +40,28 @@ class DeviceVote(Enum):
     """The same, and the arbiter does not inform the nodes that lose its votes, because its algorithm is not ffsplit."""
 
 
-def member_stores(primary: Primary, sets: tuple[DataSet, ...]) -> Stores | None:
+def reported_stores(primary: Primary, sets: tuple[DataSet, ...]) -> Stores | None:
+    """Return `member_stores` for the arbiter. Failed disks matter to it only while half of the data is about to open.
+
+    Then it must not record that half, or the other one would be locked out. At any other time, its refusal would only
+    cost the members their quorum.
+    """
+    is_tie = primary.choice is not None and primary.choice.half and not primary.opened
+    return member_stores(primary, sets, by_disks=is_tie)
+
+
+def member_stores(primary: Primary, sets: tuple[DataSet, ...], by_disks: bool = True) -> Stores | None:
     """Return the stores of all members; None until all members have reported in this configuration.
 
-    sets: the voter sets that must each have enough votes. The one with the smallest share of good votes is returned.
+    sets:     the voter sets that must each have enough votes. The one with the least share of good votes is returned.
+    by_disks: a store is not good while its disk has failed or hangs.
     """
     choice = primary.choice
     if choice is None:
         return None
     good = choice.good | primary.ready if primary.opened else choice.good
+    if by_disks:
+        good -= primary.failed_disks
     listed = DataSet(0, max((report.nodes for report in primary.reports.values()), key=len))
     data_set = min(
         (one for one in sets if total_votes(one)),
@@ -167,6 +180,10 @@ class QuorumDevice:
             return ""
         if answer.reason is Reason.NO_HOLDER:
             return _missing_writes(answer.record.holders, primary)
+        if answer.reason is Reason.TOO_FEW and primary.choice is not None and primary.choice.half:
+            failed = primary.failed_disks & primary.choice.good
+            if failed:
+                return f"the arbiter does not vote for this half, because {name_nodes(failed)} cannot write to its disk"
         if answer.reason is Reason.NO_RECORD and (lost := _lost_for_good(primary)):
             text = f"the arbiter does not know this cluster, and the disk of {name_nodes(lost)} was replaced"
             return f"{text}. If its writes are lost: clusterctl recover"

@@ -30,6 +30,7 @@ from cfs.log.disk_requests import (
     AppendLog,
     Checkpoint,
     MarkCommit,
+    ProbeDisk,
     ReplaceStore,
     StoreHealth,
     TruncateTail,
@@ -387,7 +388,7 @@ class Daemon:
 
     def _handle_event(self, event: NodeEvent) -> None:
         match event:
-            case TruncateTail() | ReplaceStore() | Checkpoint():
+            case TruncateTail() | ReplaceStore() | Checkpoint() | ProbeDisk():
                 self._store.submit(event)
             case TreeReplaced():
                 self._on_tree_replaced(event)

@@ -8,7 +8,7 @@ from typing import Any
 
 from cfs.errors import Expired
 from cfs.events import Claim, Outcome, ReadFailed, ReadReady, StatusChanged, StoreSettings, TreeChanged
-from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ProbeDisk, ReplaceStore, TruncateTail
 from cfs.replica import Replica
 from cfs.tree.operations import Code, Kind, Operation
 from tests.cfs.checks import Broken, Checks
@@ -151,7 +151,7 @@ class Cluster(ScriptedRing):
                     self.count("barriers")
                 case ReadFailed():
                     node.barriers.pop(event.token)
-                case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit():
+                case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit() | ProbeDisk():
                     self.count(type(event).__name__)
                     node.disk.request(event, self.now)
                 case StatusChanged():

@@ -7,7 +7,7 @@ import heapq
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ReplaceStore, StoreImage, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ProbeDisk, ReplaceStore, StoreImage, TruncateTail
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.host.resolver import resolve_nodes
 from clusterd.node.build import SavedNode, build_node
@@ -181,7 +181,7 @@ class MemoryCluster:
 
     def _handle_event(self, n: int, event: NodeEvent) -> None:
         host = self.hosts[n]
-        if isinstance(event, AppendLog | ReplaceStore | TruncateTail | Checkpoint):
+        if isinstance(event, AppendLog | ReplaceStore | TruncateTail | Checkpoint | ProbeDisk):
             receipt = event.receipt
             self.schedule(
                 self.now + FSYNC,

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cfs.io.database import Database, DatabaseDamaged
 from cfs.io.logfile import LogFile, read_log
-from cfs.log.disk_requests import AppendLog, Checkpoint, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, ProbeDisk, ReplaceStore, TruncateTail
 from cfs.log.records import START, Lineage
 from cfs.replica import Replica
 from cfs.replication import messages as wire
@@ -114,7 +114,7 @@ def replica(data: bytes) -> None:
             if isinstance(event, Multicast):
                 sent = [*sent[-200:], event.payload]
                 core.receive(ME, event.payload, now)
-            elif isinstance(event, AppendLog | ReplaceStore | TruncateTail | Checkpoint):
+            elif isinstance(event, AppendLog | ReplaceStore | TruncateTail | Checkpoint | ProbeDisk):
                 receipts.append(event.receipt)
         else:
             raise AssertionError("one message leads to endless events")

@@ -22,6 +22,7 @@ from cfs.log.disk_requests import (
     Checkpoint,
     DiskRequest,
     MarkCommit,
+    ProbeDisk,
     ReplaceStore,
     StoreHealth,
     StoreImage,
@@ -265,7 +266,7 @@ class SimDisk:
                 batch.append(self._queue.popleft())
         last = batch[-1]
         written = isinstance(last, AppendLog) and not any(one.sync for one in batch if isinstance(one, AppendLog))
-        fsync = self._random.uniform(*self.latency)
+        fsync = self.latency[0] if isinstance(last, ProbeDisk) else self._random.uniform(*self.latency)
         self.did["slowed"] += len(batch) if fsync > LATENCY[1] else 0
         self._job = _Job(batch, now + fsync * (UNSYNCED if written else 1.0))
 
@@ -298,6 +299,8 @@ class SimDisk:
             return self._adopt(request)
         if isinstance(request, TruncateTail):
             return self._truncate(request)
+        if isinstance(request, ProbeDisk):
+            return None
         assert isinstance(request, Checkpoint)
         return self._checkpoint()
 

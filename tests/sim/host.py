@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import fields
 
 from cfs.events import Outcome, ReadFailed, ReadReady, StatusChanged, TreeChanged, TreeReplaced
-from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ProbeDisk, ReplaceStore, TruncateTail
 from clusterd.node.events import LeaseUpdate
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
@@ -448,7 +448,7 @@ class SimulatedHost:
         if self.node is not None:
             self._world.recorder.on_event(self, self.node, event)
         match event:
-            case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit():
+            case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit() | ProbeDisk():
                 self.storage.request(event)
             case Persist() | SaveState() | RemovalsChanged() | KeysChanged():
                 self._files.write(event)

@@ -14,6 +14,7 @@ from cfs.log.disk_requests import (
     Checkpoint,
     DiskRequest,
     MarkCommit,
+    ProbeDisk,
     ReplaceStore,
     StoreHealth,
     StoreImage,
@@ -33,7 +34,7 @@ RETRY = 1.0  # seconds until a failed write of a small file is repeated (transpo
 WORD = 0.3  # seconds until all nodes know that a disk works again
 HANGS = STALL_TIMEOUT / 1.01  # seconds after which a node may report that its disk hangs, according to its own clock
 _ID, _BEHIND_ID = 4, 20  # position of the id in an encoded operation (cfs/tree/operations.py)
-Answered = AppendLog | TruncateTail | ReplaceStore | Checkpoint
+Answered = AppendLog | TruncateTail | ReplaceStore | Checkpoint | ProbeDisk
 
 
 def operation_id(record: LogRecord) -> bytes | None:
@@ -91,7 +92,7 @@ class Storage:
     def request(self, request: DiskRequest) -> None:
         if not isinstance(request, MarkCommit):
             self._pending[request.receipt] = request
-        if isinstance(request, AppendLog | TruncateTail):
+        if isinstance(request, AppendLog | TruncateTail | ReplaceStore | ProbeDisk):
             self._since[request.receipt] = self._clock.now
         self.store.latency = (0.0003 * self.slow, 0.004 * self.slow)
         self.store.request(request, self._clock.now)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import shutil
 from collections.abc import Iterator
 from itertools import count
@@ -17,7 +18,16 @@ from cfs.io.generations import StoreBusy
 from cfs.io.logfile import read_log
 from cfs.io.store import Store
 from cfs.limits import LEVEL
-from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ReplaceStore, StoreHealth, StoreImage, TruncateTail
+from cfs.log.disk_requests import (
+    AppendLog,
+    Checkpoint,
+    MarkCommit,
+    ProbeDisk,
+    ReplaceStore,
+    StoreHealth,
+    StoreImage,
+    TruncateTail,
+)
 from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind
 from cfs.tree.entries import StateImage
 from cfs.tree.operations import Kind, Operation
@@ -449,6 +459,18 @@ def test_idle_store_does_not_write(real: RealDisk, monkeypatch: pytest.MonkeyPat
     real.submit(MarkCommit(made[-1].index))
     let_worker_run(0.3)
     assert {path: path.stat().st_mtime_ns for path in real.root.rglob("*")} == stamps
+
+
+def test_a_probe_leaves_no_file_and_reveals_a_failed_disk(real: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(fd: int) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    store_with_records(real)
+    assert real.execute(ProbeDisk(next(RECEIPTS))) == [None]
+    monkeypatch.setattr("cfs.io.files.sync", fail)
+    assert real.execute(ProbeDisk(next(RECEIPTS))) == ["store disk: Input/output error"]
+    assert (0, "store disk: Input/output error") in real.answers
+    assert not (real.root / "probe").exists()
 
 
 async def test_answers_arrive_in_the_event_loop(tmp_path: Path) -> None:

@@ -110,3 +110,35 @@ def test_replacement_on_a_hanging_disk_does_not_block_others():
     assert cluster.replica(1).state.get("a") is not None
     cluster.nodes[3].disk.latency = (0.001, 0.002)
     cluster.finish(60.0)
+
+
+@pytest.mark.parametrize("lost", [False, True], ids=["by log", "by state"])
+def test_a_disk_that_hangs_while_it_catches_up_is_known_to_all(lost: bool):
+    """The member has never been ready in this ring, and its report named a working disk."""
+    cluster = settled()
+    cluster.crash(3)
+    if lost:
+        cluster.nodes[3].disk.lose()
+    cluster.run(0.5)
+    write(cluster, 1, 3)
+    cluster.start(3)
+    cluster.nodes[3].disk.hung = True
+    cluster.run(5.5)
+    assert [cluster.replica(node).failed_disks for node in (1, 2, 3)] == [{3}] * 3
+    cluster.nodes[3].disk.hung = False
+    cluster.run(1.0)
+    assert cluster.replica(1).failed_disks == set()
+    cluster.finish()
+
+
+def test_a_narrow_primary_opens_without_a_disk_that_hangs_while_it_catches_up():
+    cluster = settled(4, strict=False, quorate=lambda part: 1 in part)
+    cluster.partition({1, 3, 4}, {2})
+    cluster.run(1.0)
+    write(cluster, 1, 3)
+    cluster.nodes[2].disk.hung = True
+    cluster.partition({1, 2}, {3}, {4})
+    cluster.run(3.0)
+    assert cluster.replica(1).status().held_only_by == (1,)
+    cluster.nodes[2].disk.hung = False
+    cluster.finish()

@@ -358,3 +358,35 @@ def test_power_failure_right_after_the_level_was_raised():
     cluster.crash(2)
     run_alone(cluster, 1)
     assert write(cluster, 1, "alone")
+
+
+@pytest.mark.parametrize("trouble", ["full", "broken", "hung"])
+@pytest.mark.parametrize("noticed", [True, False])
+def test_a_node_whose_disk_fails_never_wins_a_tie(trouble: str, noticed: bool):
+    """The arbiter records the other node, even if no write has revealed the failure before the line is cut."""
+    cluster = arbitrated()
+    setattr(cluster.nodes[1].disk, trouble, True)
+    if noticed:
+        cluster.put(2, "revealing")
+        cluster.run(2.5)
+        assert cluster.replica(2).failed_disks == {1}
+    cluster.arbiter.cut = {2}  # node 1 asks first
+    cluster.partition({1}, {2})
+    cluster.run(3.0)
+    assert "node 1 cannot write to its disk" in cluster.replica(1).status().reason
+    cluster.arbiter.cut = set()
+    cluster.run(2.0)
+    assert write(cluster, 2, "alone")
+    setattr(cluster.nodes[1].disk, trouble, False)
+    cluster.finish()
+
+
+def test_a_half_gets_the_vote_once_its_disk_works_again():
+    cluster = arbitrated()
+    cluster.nodes[1].disk.full = True
+    cluster.crash(2)
+    cluster.run(2.0)
+    cluster.nodes[1].disk.full = False
+    cluster.run(2.0)
+    assert write(cluster, 1, "alone")
+    cluster.finish()
