@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import socket
 import time
 from collections.abc import Mapping
 from typing import Any
@@ -14,6 +13,7 @@ from cfs.node_status.service import ValueChanged
 from clusterd.admission.member_query import MemberQuery, StatusValues
 from clusterd.control.requests import DeviceCheck
 from clusterd.control.responses.device import ArbiterPath
+from clusterd.host import resolver
 
 ASK, ANSWER = "clusterd/arbiter-check", "clusterd/arbiter-checked"
 """Names of the status values. They contain {"id", "host", "port"} and {"id", "round_trip_s", "reason"}."""
@@ -55,18 +55,16 @@ async def _connect(question: Mapping[str, Any]) -> dict[str, Any]:
     Like the node's own connection, this tries all addresses of the host.
     """
     asked = DeviceCheck.model_validate({"host": question["host"], "port": question["port"]})
-    reason = f"no answer within {TIMEOUT:.0f} s"
+    reason = UNKNOWN_NAME
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(TIMEOUT):
-            try:
-                loop = asyncio.get_running_loop()
-                addresses = await loop.getaddrinfo(asked.host, asked.port, type=socket.SOCK_STREAM)
-            except OSError:
-                return {"round_trip_s": 0.0, "reason": UNKNOWN_NAME}
+            addresses = await resolver.resolve_all(asked.host, resolver.ANY_VERSION)
+            if addresses:
+                reason = f"no answer within {TIMEOUT:.0f} s"
             for address in addresses:
                 began = time.monotonic()
                 try:
-                    _, writer = await asyncio.open_connection(str(address[4][0]), asked.port)
+                    _, writer = await asyncio.open_connection(address, asked.port)
                 except OSError as error:
                     reason = _describe(error)
                     continue

@@ -7,34 +7,63 @@ from collections.abc import Callable
 from pathlib import Path
 
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.daemon.address_book import AddressBook
 from clusterd.host import resolver
 from clusterd.reconfig.active_config import LoadedConfig
 from transport.link.links import Resolve
 
 UNRESOLVED = 30.0
 """Seconds for which a failed host name lookup is cached. This is longer than the nodes need to agree on a change."""
+RETRY = 5.0
+"""Seconds between lookups of the names in the active configuration for which the name server has not answered yet."""
 
 
 class ConfigLoader:
     """Loads configurations for this node, and caches the addresses of host names.
 
     path:     the file name shown in error messages.
-    resolved: called when the host names of a waiting configuration have been resolved.
+    resolved: called when host names have been resolved: those of a waiting configuration, or of the active one.
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, me: NodeSelector, path: Path, resolved: Callable[[], None]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        me: NodeSelector,
+        path: Path,
+        book: AddressBook,
+        resolved: Callable[[], None],
     ) -> None:
         self._loop = loop
         self._me = me
         self._path = str(path)
+        self._book = book
         self._resolved = resolved
         self._names: dict[str, str] = {}
         self._resolving: set[str] = set()
 
     async def resolve_names(self, config: ClusterConfig) -> None:
         """Resolve the host names in the first configuration."""
-        self._names = await resolver.resolve_names(resolver.host_names(config.transport), config.ip_version)
+        self._names = await self._first_addresses(resolver.host_names(config.transport), config.ip_version)
+
+    async def follow_names(self, active: Callable[[], ClusterConfig]) -> None:
+        """Ask for each name of the active configuration until the name server has answered once. Never returns.
+
+        The name server may start after the cluster. Until then, a name has its last address, or none.
+        """
+        while True:
+            config = active()
+            names = resolver.host_names(config.transport)
+            await self._first_addresses(names - self._book.confirmed, config.ip_version)
+            found = {name: ips[0] for name in names if (ips := self._book.get(name, config.ip_version))}
+            if not found.items() <= self._names.items():
+                self._names |= found
+                self._resolved()
+            await asyncio.sleep(RETRY)
+
+    async def _first_addresses(self, names: set[str], ip_version: str) -> dict[str, str]:
+        """Resolve host names at the same time, and return name -> IP address. Names without one are omitted."""
+        found = await asyncio.gather(*(self._book.resolve(name, ip_version) for name in sorted(names)))
+        return {name: ips[0] for name, ips in zip(sorted(names), found, strict=True) if ips}
 
     def resolve(self, config: ClusterConfig) -> Resolve:
         """Return all known node addresses."""
@@ -62,7 +91,8 @@ class ConfigLoader:
     async def _look_up(self, names: set[str], ip_version: str) -> None:
         # A name that does not resolve gets an empty address, so that the change can be checked without further queries.
         # The entry expires, because the name may resolve at the next reload.
-        self._names |= dict.fromkeys(names, "") | await resolver.resolve_names(names, ip_version)
+        found = await self._first_addresses(names, ip_version)
+        self._names |= dict.fromkeys(names, "") | found
         self._resolving -= names
         self._resolved()
         self._loop.call_later(UNRESOLVED, self._forget_unresolved)

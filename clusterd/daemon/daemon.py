@@ -57,6 +57,7 @@ from clusterd.control.responses.status import Cut
 from clusterd.control.server.credentials import read_authority
 from clusterd.control.server.server import ControlServer
 from clusterd.daemon import local_mode
+from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.config_loader import ConfigLoader
 from clusterd.daemon.device import ArbiterConnection
 from clusterd.daemon.event_log import EventLog
@@ -149,6 +150,7 @@ class Daemon:
         self._stop = asyncio.Event()
         self._removed = False
         self._forks: ForkWatch | None = None
+        self._following_names: asyncio.Task[None] | None = None
         self._unfinished_join = UnfinishedJoin(NodePaths(options.config, options.state, options.socket), log)
 
     # -- start and stop --------------------------------------------------------------------------------------
@@ -169,10 +171,12 @@ class Daemon:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
         loop.add_signal_handler(signal.SIGHUP, lambda: None)  # ignored while the configuration is being read
+        book = AddressBook(options.state, self._log)
         loader = ConfigLoader(
             loop,
             NodeSelector(id=config.me),
             options.config,
+            book,
             lambda: self._driver.call_core(node.on_names_resolved),
         )
         local = options.local
@@ -211,8 +215,9 @@ class Daemon:
         self._driver: Driver[NodeEvent] = Driver(
             loop, node, self._on_event, self._on_clock_jump, self._watch.on_late_timer
         )
-        self._arbiter = ArbiterConnection(loop, node, self._driver, self._log)
+        self._arbiter = ArbiterConnection(loop, node, self._driver, book, self._log)
         self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
+        self._views.arbiter_address = lambda: self._arbiter.address
         self.backend = NodeHandlers(loop, node, self._driver, self._views, self)
         self._frequent: dict[type, Callable[[Any], None]] = {
             GroupMessage: self.backend.processes.on_message,
@@ -307,6 +312,9 @@ class Daemon:
         )
         self._driver.call_core(node.start)
         self._send_heartbeat()
+        if local is None:
+            book.start_saving(self._state_files.write)
+            self._following_names = loop.create_task(loader.follow_names(lambda: node.active_config.config))
         self.backend.local.host_metrics.start(self._log)
         self.backend.local.clock_report.start()
         self.backend.local.link_report.start()
@@ -360,6 +368,8 @@ class Daemon:
                 break
         await asyncio.sleep(LEAVE_GRACE)  # for the second copy of the leave message
         self._periodic.close()
+        if self._following_names is not None:
+            self._following_names.cancel()
         await self._server.close()
         self._arbiter.close()
         self.backend.local.host_metrics.close()

@@ -13,10 +13,10 @@ import subprocess
 from collections.abc import Callable
 from functools import partial
 
+from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.arbiter_line import ArbiterLine
 from clusterd.daemon.heuristics import HeuristicsRun
 from clusterd.host.own_thread import run_in_own_thread
-from clusterd.host.resolver import resolve_all
 from clusterd.host.tls import WRONG_TIME, client_context
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
@@ -53,10 +53,13 @@ class _Connection(asyncio.Protocol):
 class ArbiterConnection:
     """Carries out the requests of the quorum device's client (quorum/device/client_events.py)."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, node: Node, driver: Driver[NodeEvent], log: Log) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, node: Node, driver: Driver[NodeEvent], book: AddressBook, log: Log
+    ) -> None:
         self._loop = loop
         self._node = node
         self._driver = driver
+        self._book = book
         self._log = log
         self._connection: _Connection | None = None
         self._attempt: asyncio.Task[None] | None = None
@@ -67,6 +70,8 @@ class ArbiterConnection:
         self._attempts = 0
         self._credentials = self._read_credentials()
         self.line = ArbiterLine()
+        self.address: str | None = None
+        """The IP address of the present connection."""
 
     def on_request(self, request: ShellRequest) -> None:
         connection = self._connection
@@ -102,9 +107,9 @@ class ArbiterConnection:
         options = request.options
         try:
             context = await run_in_own_thread(partial(_make_context, self._credentials))
-            addresses = await resolve_all(options.host, _FAMILIES[options.ip_version])
+            addresses = await self._book.resolve(options.host, _FAMILIES[options.ip_version])
             if not addresses:
-                raise OSError(f"{options.host} has no address")
+                raise OSError("its name cannot be resolved")
             await self.line.wait()
             self._attempts += 1  # an address may be unreachable, so the next attempt uses the next one
             address = addresses[(self._attempts - 1) % len(addresses)]
@@ -115,7 +120,7 @@ class ArbiterConnection:
             self._fail(_describe(error), _needs_setup(error))
             return
         self._attempts -= 1
-        connection.transport, self._connection = transport, connection
+        connection.transport, self._connection, self.address = transport, connection, address
         self.line.use(transport)
         if client := self.client_of(connection):
             self.call(client.on_connected)
@@ -143,7 +148,7 @@ class ArbiterConnection:
 
     def _disconnect(self) -> None:
         """Close the connection, or stop connecting. Data that was already sent still leaves."""
-        connection, self._connection = self._connection, None
+        connection, self._connection, self.address = self._connection, None, None
         if self._attempt is not None and self._attempt is not asyncio.current_task():
             self._attempt.cancel()
         if connection is not None and connection.transport is not None:

@@ -67,6 +67,8 @@ class NodeViews:
         self._loop = loop
         self._verdict = VerdictSummary()
         self.problems = ClusterProblems(node, version, status=self.status, now=now, unix_time=self.unix_time)
+        self.arbiter_address: Callable[[], str | None] = lambda: None
+        """Returns the IP address at which this node is connected to its arbiter."""
         self.reported_removal: RemovedInfo | None = None
         """The removal of this node, as reported by another node; None if none has been reported."""
 
@@ -135,7 +137,8 @@ class NodeViews:
         return {"nodes": nodes}
 
     def device(self) -> QuorumDevice | None:
-        return device_status(self._node, self.unix_time)
+        device = device_status(self._node, self.unix_time)
+        return device and device | {"address": self.arbiter_address()}
 
     def links(self) -> Links:
         dropped = self._node.endpoint.security.dropped

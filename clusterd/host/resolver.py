@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -17,6 +17,7 @@ from transport.link.events import Address
 from transport.link.links import Resolve
 
 RESOLVE_TIMEOUT = 10.0  # seconds
+ANY_VERSION = "ipv6-4"
 
 
 def host_names(config: TransportConfig) -> set[str]:
@@ -50,8 +51,12 @@ def choose_address(answers: Iterable[tuple[Any, ...]], ip_version: str) -> str |
     This is the first address of the preferred family or, if there is none, the first address of the other permitted
     family.
     """
-    found = [(answer[0], str(answer[4][0])) for answer in answers]
-    return next((ip for family in families(ip_version) for its, ip in found if its == family), None)
+    return next(iter(order_addresses([str(answer[4][0]) for answer in answers], ip_version)), None)
+
+
+def order_addresses(ips: Sequence[str], ip_version: str) -> list[str]:
+    """Return the IP addresses that `ip_version` permits, the preferred family first."""
+    return [ip for family in families(ip_version) for ip in ips if (":" in ip) == (family == socket.AF_INET6)]
 
 
 async def resolve_names(names: set[str], ip_version: str) -> dict[str, str]:
@@ -80,7 +85,7 @@ async def resolve_all(host: str, ip_version: str) -> list[str]:
     if (ip := parse_ip(host)) is not None:
         return [ip]
     answers = await run_in_own_thread(partial(_look_up, host))
-    return [str(each[4][0]) for family in families(ip_version) for each in answers if each[0] == family]
+    return order_addresses([str(each[4][0]) for each in answers], ip_version)
 
 
 def _look_up(name: str) -> list[tuple[Any, ...]]:

@@ -149,7 +149,8 @@ class Node(Router):
             raise NoQuorum("this node has no quorum: the cluster cannot be changed from here")
 
     def on_names_resolved(self, now: float) -> None:
-        """Check a proposed configuration again after its host names have been resolved."""
+        """Use the new addresses of host names, and check a proposed configuration that has waited for them."""
+        self.trial_coordinator.update_addresses(now)
         self.agreement.judge_again()
         self._pump(now)
 

@@ -276,6 +276,14 @@ class TrialCoordinator:
             version = self._active_config.config.config_version
             self._log.warning(f"config: version {version} cannot be rolled back yet: {refusal}")
 
+    def update_addresses(self, now: float) -> None:
+        """Use the present addresses of the host names in the active text."""
+        loaded, (transport, resolve) = self._active_config.load_previous(self._active_config.config.text), self._active
+        if loaded is not None and loaded.resolve != resolve:
+            self._active = transport, loaded.resolve
+            if self._active_config.resolve == resolve:  # otherwise a trial uses the previous links, until it switches
+                self._switch_links(False, now)
+
     def _switch_links(self, previous: bool, now: float) -> None:
         """Switch to the previous text's links, or back to those of the active text.
 

@@ -232,7 +232,9 @@ def renew_key(client: Client, dry_run: bool = False) -> str:
     if where is None or present.nodes <= listed or not present.nodes:
         return ""
     if not dry_run:
-        fresh = arbiter_enrollment.enroll(where.host, where.port, config.cluster_name, present, listed)
+        device = client.status().get("qdevice")
+        host = (device and device.get("address")) or where.host  # the name server may be down
+        fresh = arbiter_enrollment.enroll(host, where.port, config.cluster_name, present, listed)
         try:
             _write_credentials(client, fresh, revision)
         except Conflict:  # another node has replaced it

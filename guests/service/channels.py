@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from clusterd.client import Failed
+from clusterd.config.values import parse_ip
 from clusterd.host import interfaces
 from guests.config.options import choose_address
 from guests.qemu.instance import POLL, Instance
@@ -37,12 +38,20 @@ TLS = "tls"
 async def own_address(host: Host, me: Node, network: str) -> str:
     """Return this node's address in a network, or on the cluster's first link if `network` is "". Raises Failed."""
     if not network:
-        return me["addresses"][0]
+        return parse_ip(me["addresses"][0]) or await _bound_address(host, me)
     if host.places.in_lab:
         found = interfaces.decode_published((await host.cluster.value(interfaces.ADDRESSES))["data"])
     else:
         found = interfaces.list_addresses()
     return choose_address(me["name"], (one.ip for one in found), network)
+
+
+async def _bound_address(host: Host, me: Node) -> str:
+    """Return the IP address that the daemon uses for a host name in the nodelist. It needs no name server."""
+    for link in sorted((await host.cluster.links())["links"], key=lambda one: one["link"]):
+        if link["local"]:
+            return link["local"].rpartition(":")[0].strip("[]")
+    raise Failed(f"{me['name']} cannot resolve its address {me['addresses'][0]}", "run `clusterctl doctor` there")
 
 
 async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:

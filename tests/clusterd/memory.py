@@ -74,6 +74,7 @@ class MemoryCluster:
     """Nodes 1 to n on one virtual clock, which only `run` advances."""
 
     def __init__(self, nodes: int, text: bytes | None = None) -> None:
+        self.names: dict[str, str] = {}  # host name -> IP address
         self.now = 1000.0
         self.text = text or config_text(nodes)
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
@@ -109,7 +110,7 @@ class MemoryCluster:
 
         def loader(text: bytes, active: bool = True) -> LoadedConfig:
             config = load_config(text, who, active=active)
-            return LoadedConfig(config, resolve_nodes(config.transport, {}))
+            return LoadedConfig(config, resolve_nodes(config.transport, self.names))
 
         loaded = loader(self.text)
         node = build_node(

@@ -69,7 +69,7 @@ def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, fl
     if credentials is None:
         return 0.0, 0.0
     days = certificates.days_left(credentials.certificate, dt.datetime.now(dt.UTC))
-    where = device["host"], device["port"], facts.status["cluster"]["name"], credentials
+    where = device.get("address") or device["host"], device["port"], facts.status["cluster"]["name"], credentials
     if device["arbiter"] == "clusterd":
         return days, arbiter_enrollment.measure_clock(*where)
     with arbiter_enrollment.connect(*where):

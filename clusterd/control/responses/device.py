@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, NotRequired
 
 from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
@@ -30,20 +30,23 @@ class WitnessInfo(TypedDict):
     has_record: whether it has a record of this cluster's history on its disk. Without one, they never get it.
                 Both are None if they are unknown: arbiters of version 0.3.0 do not report them.
     record:     which record that is; None if there is none, or if that is unknown.
+
+    Older daemons omit the last three.
     """
 
     holders: list[int]
     reason: str | None
     wait_s: float
-    can_write: bool | None
-    has_record: bool | None
-    record: ArbiterRecord | None
+    can_write: NotRequired[bool | None]
+    has_record: NotRequired[bool | None]
+    record: NotRequired[ArbiterRecord | None]
 
 
 class QuorumDevice(TypedDict):
     """The quorum device, as this node sees it.
 
     host:         the arbiter's address; "" if none is configured, so that nobody casts the device's votes.
+    address:      the IP address at which this node is connected to it, or None. Older daemons omit it.
     tie_breaker:  lowest, highest or a node id.
     state:        off: no arbiter is configured. refused: the arbiter is reachable but does not accept this node.
     votes:        the device's votes.
@@ -57,6 +60,7 @@ class QuorumDevice(TypedDict):
     """
 
     host: str
+    address: NotRequired[str | None]
     port: int
     algorithm: str
     tie_breaker: str

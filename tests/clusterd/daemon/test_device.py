@@ -8,12 +8,14 @@ import shlex
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from clusterd.daemon import heuristics
+from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.device import ArbiterConnection
 from clusterd.daemon.heuristics import HeuristicsRun
 from quorum.device.client import DeviceClient
@@ -21,11 +23,14 @@ from quorum.device.client_events import VoteChanged
 from quorum.device.credentials import PATH
 from quorum.device.options import DeviceOptions, HeuristicsOptions
 from quorum.device.wire import Kind
+from tests.clusterd.daemon.name_server import NameServer, name_server, open_book
 from tests.clusterd.daemon.priority import ORDINARY, realtime_priority
 from tests.clusterd.daemon.tls_arbiter import Authority, TlsArbiter
 from tests.harness.waiting import wait_until_async
 from tests.quorum.device.client_world import RING, stores_of
 from transport.core import SilentLog
+
+__all__ = ["name_server"]
 
 
 class Shell:
@@ -33,9 +38,16 @@ class Shell:
 
     closed = False
 
-    def __init__(self, port: int, credentials: bytes, heuristics: HeuristicsOptions | None = None) -> None:
+    def __init__(
+        self,
+        port: int,
+        credentials: bytes,
+        heuristics: HeuristicsOptions | None = None,
+        host: str = "127.0.0.1",
+        book: AddressBook | None = None,
+    ) -> None:
         loop = asyncio.get_running_loop()
-        options = DeviceOptions(host="127.0.0.1", port=port, heuristics=heuristics or HeuristicsOptions())
+        options = DeviceOptions(host=host, port=port, heuristics=heuristics or HeuristicsOptions())
         self.client = DeviceClient(1, "test", options, 2.0, lambda _: True, os.urandom, loop.time(), SilentLog())
         self.files = {PATH: SimpleNamespace(data=credentials)}
         node: Any = SimpleNamespace(
@@ -45,7 +57,8 @@ class Shell:
             on_device_input=lambda method, *arguments: method(*arguments),
         )
         self._loop = loop
-        self.connection = ArbiterConnection(loop, node, self, SilentLog())  # type: ignore[arg-type]
+        book = book or AddressBook(Path("/nonexistent"), SilentLog())
+        self.connection = ArbiterConnection(loop, node, self, book, SilentLog())  # type: ignore[arg-type]
         self.client.set_config(1, [1], loop.time())
         self.client.set_membership(RING, [1], stores_of(RING, 1), loop.time())
 
@@ -145,6 +158,19 @@ async def test_the_client_returns_when_the_arbiter_does(authority: Authority) ->
     await shell.until(lambda: not shell.client.vote.connected)
     await shell.until(lambda: "refused" in shell.client.status().reason)
     shell.connection.close()
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_the_arbiter_is_found_after_a_restart_without_a_name_server(
+    authority: Authority, arbiter: TlsArbiter, name_server: NameServer, tmp_path: Path, hangs: bool
+) -> None:
+    name_server.names["pi.lan"] = ["127.0.0.1"]
+    for _ in range(2):
+        shell = Shell(arbiter.port, authority.credentials("test"), host="pi.lan", book=open_book(tmp_path))
+        await shell.until(lambda shell=shell: shell.client.vote.cast)  # type: ignore[misc]
+        assert shell.connection.address == "127.0.0.1"
+        shell.connection.close()
+        name_server.fail(hangs)
 
 
 def test_heuristics_pass_if_all_commands_succeed_in_time() -> None:
