@@ -6,6 +6,9 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import sys
+import threading
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -39,3 +42,11 @@ def _let_children_receive_signals() -> None:
 def pytest_collection_finish() -> None:
     """Exempt the collected tests from garbage collection, which would otherwise stall random tests for a long time."""
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _keep_exception_hooks() -> Iterator[None]:
+    """Restore pytest's hooks after a test that has run a service's `main`, which replaces them."""
+    before = sys.excepthook, sys.unraisablehook, threading.excepthook
+    yield
+    sys.excepthook, sys.unraisablehook, threading.excepthook = before

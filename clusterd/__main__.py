@@ -19,7 +19,7 @@ from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host.log_lines import LEVELS, open_daemon_log
+from clusterd.host.log import LEVELS, configure_logging, threshold
 from clusterd.host.memory import disable_pydantic_plugins, release_startup_memory
 from clusterd.state.config_files import key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
@@ -89,10 +89,11 @@ def main(argv: list[str] | None = None) -> int:
         parser.error("--empty-tree requires --local; a new cluster creates its tree automatically")
     if options.local and options.check:
         parser.error("--check and --local cannot be combined")
+    log = configure_logging(options.log_level or "info")
     try:
         if options.local:
-            return run_alone(options)
-        if not options.check and not restore_interrupted_join(options):
+            return run_alone(options, log)
+        if not options.check and not restore_interrupted_join(options, log):
             return 0
         # A check is as strict as a change to a running cluster. The daemon starts in spite of unknown names.
         config = read_config(options.config, options.state, options.node, strict=options.check)
@@ -111,7 +112,7 @@ def main(argv: list[str] | None = None) -> int:
         print(f"{options.config}: valid; this host is {config.name_of(config.me)}, node id {config.me}")
         return 0
 
-    log = open_daemon_log(options.log_level or ("debug" if config.debug else "info"))
+    threshold.debugging |= config.debug and not options.log_level
     for line in config.warnings:
         log.warning(line)
     from clusterd.daemon.daemon import LoadedFiles, Options
@@ -120,7 +121,7 @@ def main(argv: list[str] | None = None) -> int:
     return serve(wiring, LoadedFiles(config, *secrets), log)
 
 
-def restore_interrupted_join(options: argparse.Namespace) -> bool:
+def restore_interrupted_join(options: argparse.Namespace, log: Log) -> bool:
     """Restore the previous files if a join was interrupted while it was writing new ones.
 
     Return False if this host was not a node before the join, and therefore has no configuration to start with.
@@ -130,10 +131,10 @@ def restore_interrupted_join(options: argparse.Namespace) -> bool:
     from clusterd.setup.undo.unfinished_join import restore_at_start
     from clusterd.state.node_paths import NodePaths
 
-    return restore_at_start(NodePaths(options.config, options.state, options.socket), open_daemon_log("info").warning)
+    return restore_at_start(NodePaths(options.config, options.state, options.socket), log.warning)
 
 
-def run_alone(options: argparse.Namespace) -> int:
+def run_alone(options: argparse.Namespace, log: Log) -> int:
     """Run in local mode, which needs neither keys nor a valid corosync.conf, and return the exit code.
 
     Raises ConfigError if this node cannot be identified.
@@ -145,7 +146,6 @@ def run_alone(options: argparse.Namespace) -> int:
     def read() -> ClusterConfig:
         return read_config(options.config, options.state, options.node)
 
-    log = open_daemon_log(options.log_level or "info")
     try:
         local.check_owner(options.state)
         config, assumed, guessed = local.find_config(read, options.state, options.node, socket.gethostname(), log)

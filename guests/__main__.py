@@ -9,7 +9,7 @@ from pathlib import Path
 
 from clusterd import __version__
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host.log_lines import add_level_option
+from clusterd.host.log import add_level_option, configure_logging
 from guests.qemu.places import Places
 
 
@@ -44,8 +44,6 @@ def main(argv: list[str] | None = None) -> int:
             starter.become_qemu()
         starter.power_off(places, options.name)
         return 0
-    from clusterd.host.log import configure_logging
-
     log = configure_logging(options.log_level)
     if options.role == "guard":
         from guests.fencing.guard import run_guard

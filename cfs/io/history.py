@@ -34,6 +34,7 @@ from cfs.tree.entries import Entry
 from cfs.tree.operations import TreeChange
 from transport.core import Log
 from transport.errors import Refused
+from transport.io.failures import log_failure
 
 _T = TypeVar("_T")
 HISTORY = "history.db"
@@ -168,7 +169,7 @@ class History:
         self.stop()
         self._write_collected()
         self._run(partial(self._record_backlog, seconds=_CLOSING))
-        self._worker.submit(self._close_database)
+        log_failure(self._worker.submit(self._close_database))
         self._worker.shutdown()
 
     # --- reading -------------------------------------------------------------------------------------------------
@@ -231,7 +232,7 @@ class History:
         return self._backlog
 
     def _run(self, write: Callable[[HistoryDatabase], None]) -> Future[None]:
-        return self._worker.submit(partial(self._try, write))
+        return log_failure(self._worker.submit(partial(self._try, write)))
 
     def _try(self, write: Callable[[HistoryDatabase], None]) -> None:
         """Write something. After an error, the changes are missing, and the next write records a gap."""

@@ -43,6 +43,8 @@ from cfs.log.disk_requests import (
 )
 from cfs.log.records import LogPosition, LogRecord, RecordKind
 from cfs.tree.entries import StateDelta
+from transport.errors import ClusterError
+from transport.io.failures import log_exception
 
 PROBE_INTERVAL = 1.0  # seconds between probes of a failed disk
 COMMIT_MARK_DELAY = 1.0  # seconds until a commit mark is written without an append
@@ -531,5 +533,8 @@ class Store:
 
 
 def _error_text(problem: Exception, prefix: str = "") -> str:
+    """Describe a failure of the disk. Log the traceback of an exception that no disk causes."""
+    if not isinstance(problem, OSError | sqlite3.Error | ClusterError):
+        log_exception("store: internal error, treated as a failure of the disk", problem)
     text = problem.strerror if isinstance(problem, OSError) and problem.strerror else str(problem)
     return f"store disk: {prefix}{text or type(problem).__name__}"

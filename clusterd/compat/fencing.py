@@ -19,6 +19,7 @@ from clusterd.handlers.wording import join_names
 from clusterd.node.node import Node
 from transport.core import Log
 from transport.errors import ClusterError
+from transport.io.failures import log_failure
 
 TOKEN_MS, COEFFICIENT_MS = 3000, 650
 """corosync's defaults for totem.token and totem.token_coefficient, which applies to each node above two."""
@@ -50,7 +51,7 @@ class FencingPrograms:
             self._joined[name] += 1
             self._report()
             if self._task is None:
-                self._task = asyncio.get_running_loop().create_task(self._watch())
+                self._task = log_failure(asyncio.get_running_loop().create_task(self._watch()))
 
     def on_leave(self, group: bytes) -> None:
         """Handle a local program that has left a process group, or ended."""

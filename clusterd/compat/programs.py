@@ -167,6 +167,6 @@ class CompatServices:
         try:
             method(*arguments)
         except Exception as error:
-            self.log.error(f"programs of corosync and pmxcfs: internal error: {error!r}", exc_info=error)
+            self.log.error("programs of corosync and pmxcfs: internal error", exc_info=error)
             for connection in self.connections:
                 connection.disconnect("internal error")

@@ -13,7 +13,6 @@ import os
 import signal
 import sys
 import time
-import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -350,9 +349,7 @@ class Daemon:
         if error is None or "handle" not in context:
             loop.default_exception_handler(context)
             return
-        where = "".join(traceback.format_exception(error))
-        self._log.error(f"internal error, exiting so that the service restarts from disk: {error!r}")
-        print(where, file=sys.stderr, flush=True)
+        self._log.error("internal error, exiting so that the service restarts from disk", exc_info=error)
         os._exit(1)
 
     async def _shut_down(self) -> None:

@@ -25,6 +25,7 @@ from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send
 from quorum.device.credentials import PATH, SERVER_NAME, DeviceCredentials
 from transport.core import Log
 from transport.io.driver import Driver
+from transport.io.failures import log_failure
 
 CLOSE_TIMEOUT = 1.0
 """Seconds that an arbiter has to close a connection too. Until then, TLS reads what it sends."""
@@ -78,11 +79,11 @@ class ArbiterConnection:
         match request:
             case Connect():
                 self._disconnect()
-                self._attempt = self._loop.create_task(self._connect(request))
+                self._attempt = log_failure(self._loop.create_task(self._connect(request)))
             case Send() if connection is not None and connection.transport is not None:
                 self.line.write(connection.transport, request.data)
             case StartTls() if connection is not None:
-                self._attempt = self._loop.create_task(self._start_tls(connection))
+                self._attempt = log_failure(self._loop.create_task(self._start_tls(connection)))
             case Disconnect():
                 self._disconnect()
             case RunHeuristics():
@@ -184,7 +185,7 @@ class ArbiterConnection:
         config = self._node.active_config.config.device
         if config is not None:
             self._heuristics = HeuristicsRun(config.heuristics.commands, timeout, self._stuck)
-            self._judgment = self._loop.create_task(self._judge(self._heuristics))
+            self._judgment = log_failure(self._loop.create_task(self._judge(self._heuristics)))
 
     async def _judge(self, run: HeuristicsRun) -> None:
         failure = await run_in_own_thread(run.run)

@@ -30,6 +30,7 @@ from clusterd.setup.processes.program import module_command, module_environment
 from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from transport.core import Log
 from transport.errors import ClusterError
+from transport.io.failures import log_failure
 
 RENEWAL_INTERVAL = 86400.0
 """Seconds between certificate checks."""
@@ -111,7 +112,7 @@ class PeriodicTasks:
     def _on_timer(self) -> None:
         self._timer = self._loop.call_later(CHECK_INTERVAL, self._on_timer)
         if self._task is None or self._task.done():
-            self._task = self._loop.create_task(self._run_due())
+            self._task = log_failure(self._loop.create_task(self._run_due()))
 
     async def _run_due(self) -> None:
         try:

@@ -24,8 +24,7 @@ from clusterd.firewall.packet_filter import Packet
 from clusterd.firewall.plan import find_packets
 from clusterd.handlers.problems import FIREWALL_KEY
 from clusterd.host import interfaces
-from clusterd.host.log import configure_logging
-from clusterd.host.log_lines import add_level_option
+from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.systemd import Notifier
 from transport.core import Log
 
@@ -165,7 +164,7 @@ async def serve(path: str, kernel: socket.socket, log: Log) -> int:
     await asyncio.wait([*tasks, stopping], return_when=asyncio.FIRST_COMPLETED)
     for task in tasks:
         if task.done():
-            log.error(f"cannot follow the firewall: {task.exception()}")
+            log.error(f"cannot follow the firewall: {task.exception()}", exc_info=task.exception())
             return 1
         task.cancel()
     notify.stopping("stopping")

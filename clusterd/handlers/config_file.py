@@ -25,6 +25,7 @@ from clusterd.handlers.tree_operations import transaction
 from clusterd.handlers.writes import OperationId, Proposals, parse_operation_id
 from clusterd.reconfig.tree_requests import PATH, find_request, may_change_config
 from transport.errors import ClusterError, OutcomeUnknown, Refused
+from transport.io.failures import log_exception
 
 
 class ConfigFileWrites:
@@ -72,8 +73,9 @@ class ConfigFileWrites:
 
     def _on_task_done(self, ident: OperationId, task: asyncio.Task[Outcome]) -> None:
         del self._running[ident.id]
-        if not task.cancelled():
-            task.exception()  # mark the exception as retrieved: the waiting clients have received it
+        error = None if task.cancelled() else task.exception()
+        if error is not None and not isinstance(error, ClusterError):  # its client may have disconnected
+            log_exception(f"internal error while writing {PATH}", error)
 
     async def _carry_out(self, operation: Operation, ident: OperationId) -> Outcome:
         if not self._known(ident):

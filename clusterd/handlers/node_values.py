@@ -33,7 +33,7 @@ from clusterd.handlers.context import HandlerContext
 from clusterd.handlers.host_metrics import HostMetrics
 from clusterd.handlers.link_report import LinkReport
 from clusterd.handlers.special_files import SpecialFiles
-from clusterd.host import log_lines
+from clusterd.host import log
 from transport.errors import BadArgument
 from transport.ids import NodeId
 from transport.io.alarm import clock
@@ -184,7 +184,7 @@ class NodeValues:
 
     def set_debug(self, on: bool) -> Debug:
         """Log debug messages too, or restore the log level that the daemon was started with."""
-        log_lines.daemon_log.set_debug(on)
+        log.threshold.debugging = on
         return {"debug": on}
 
     def _entry(self, node: NodeId, entry: ClusterLogEntry) -> LogEntry:

@@ -18,7 +18,7 @@ from cfs.node_status.log_filter import LogFilter
 from cfs.node_status.service import NODE_IP_KEY, STORE_STATE_KEY
 from cfs.node_status.special_files import ClusterInfo, MemberInfo
 from clusterd.handlers import clock_report, link_report, problems, running_version
-from clusterd.host import log_lines
+from clusterd.host import log
 from clusterd.node.node import Node
 from transport.errors import BadArgument, Refused
 from transport.ids import NodeId
@@ -77,7 +77,7 @@ class SpecialFiles:
                     (line.key, line.text) for line in lines if not line.key.startswith(clock_report.KEY)
                 )
             case ".debug":
-                return special_files.format_debug(log_lines.daemon_log.is_debugging)
+                return special_files.format_debug(log.threshold.debugging)
         raise BadArgument(f"unknown special file {name}: use one of {', '.join(special_files.SPECIAL_FILES)}")
 
     def cluster_log(self, limit: int, user: str = "", size: int = sys.maxsize) -> str:

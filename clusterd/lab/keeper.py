@@ -127,6 +127,7 @@ def _read(path: str) -> str:
 
 if __name__ == "__main__":
     folder, *words = sys.argv[1:]
+    os.dup2(os.open(f"{folder}/clusterd.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), 2)  # for a traceback
     service, script = None, ""
     if words[0] == "--services":
         _, script, *words = words

@@ -22,8 +22,7 @@ import uvloop
 from clusterd import __version__
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import proxmox
-from clusterd.host.log import configure_logging
-from clusterd.host.log_lines import add_level_option
+from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting
 from clusterd.mount.callers import Callers
@@ -122,7 +121,7 @@ class Mount:
     def _on_follow_ended(self, task: asyncio.Task[None]) -> None:
         """Exit if the connection task has failed, because files would no longer be updated."""
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._log.error(f"internal error, exiting so that the service restarts: {error!r}", exc_info=error)
+            self._log.error("internal error, exiting so that the service restarts", exc_info=error)
             self.status = 1
             self._stopping.set()
 

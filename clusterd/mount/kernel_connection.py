@@ -12,7 +12,6 @@ import errno
 import os
 import select
 import threading
-import traceback
 from collections.abc import Callable
 from queue import SimpleQueue
 from time import monotonic
@@ -100,7 +99,6 @@ class KernelConnection:
         self._may_poll = may_poll
         self._misses = 0
         self._buffer = memoryview(bytearray(_LARGEST))
-        self._logged_errors = set[tuple[object, int]]()
         self._open = True
         os.set_blocking(descriptor, False)
         # An unmount is signalled as an error condition, for which uvloop does not call readers. An epoll descriptor in
@@ -224,7 +222,7 @@ class KernelConnection:
                 case _:
                     self._serve(request)
         except Exception as error:
-            self._log_internal_error(error)
+            self._log.error("internal error: a file operation failed", exc_info=error)
             if request is None or not isinstance(request.body, Forget | Interrupt):
                 unknown = request is not None and isinstance(request.body, _CHANGES)  # it may have been passed on
                 self.send(replies.error(HEAD.unpack_from(data)[2], errno.ETIMEDOUT if unknown else errno.EIO))
@@ -237,14 +235,6 @@ class KernelConnection:
             return
         minor = min(offered.minor, replies.MINOR) if offered.major == replies.MAJOR else replies.MINOR
         self.send(replies.initialized(unique, FEATURES & Feature(offered.flags), minor, offered.max_readahead))
-
-    def _log_internal_error(self, error: Exception) -> None:
-        """Log an unexpected exception, but only once for each line of code that raises it."""
-        *_, (frame, line) = traceback.walk_tb(error.__traceback__)
-        if (frame.f_code, line) not in self._logged_errors:
-            self._logged_errors.add((frame.f_code, line))
-            trace = "".join(traceback.format_exception(error))
-            self._log.error(f"internal error: a file operation failed: {error!r}", traceback=trace)
 
     def _write_notifications(self, descriptor: int) -> None:
         """Write queued notifications on a separate thread.

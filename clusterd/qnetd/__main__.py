@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from clusterd import __version__
-from clusterd.host.log_lines import LineLog, add_level_option
+from clusterd.host.log import add_level_option, configure_logging
 from clusterd.qnetd.commands import add_commands, run
 from clusterd.qnetd.local_client import SOCKET
 from quorum.device.types import DEFAULT_PORT
@@ -45,7 +45,8 @@ def main(argv: list[str] | None = None) -> int:
         return run(options)
     from clusterd.qnetd.service import serve  # the commands do not need asyncio
 
-    return serve(options.address, options.port, Path(options.state), options.socket, LineLog(options.log_level))
+    log = configure_logging(options.log_level)
+    return serve(options.address, options.port, Path(options.state), options.socket, log)
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from clusterd.client.errors import Failed, UsageError
 from clusterd.qnetd import state
+from transport.io.failures import log_child_failure
 from transport.io.files import write_durably
 
 _PROGRAM = Path(__file__).with_name("certificates.py")
@@ -77,4 +78,5 @@ def _run(*arguments: str, given: bytes = b"") -> bytes:
     reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
     if done.returncode == 2:
         raise UsageError(reason)
+    log_child_failure("the program that creates certificates", done.stderr)
     raise Failed(f"cannot create a certificate: {reason}")

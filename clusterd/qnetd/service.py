@@ -7,7 +7,6 @@ import errno
 import os
 import signal
 import socket
-import traceback
 from pathlib import Path
 from typing import Any
 
@@ -89,7 +88,7 @@ class InternalErrors:
         if isinstance(error, OSError):  # of the network, for example too many open files
             self._log.warning(f"{context['message']}: {error.strerror or error}")
             return
-        trace = "".join(traceback.format_exception(error)) if isinstance(error, Exception) else ""
-        self._log.error(f"internal error, exiting so that the service restarts: {error!r}", traceback=trace)
+        reason = type(error).__name__ if isinstance(error, BaseException) else error
+        self._log.error(f"internal error, exiting so that the service restarts: {reason}", exc_info=error)
         self.found = True
         self._stop.set()

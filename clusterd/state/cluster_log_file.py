@@ -133,7 +133,8 @@ class ClusterLogFile:
             self._failing = False
             return
         if not self._failing:
-            self._log.warning(f"cluster log: cannot write {self._path}: {error}; retrying every minute")
+            bug = None if isinstance(error, OSError) else error
+            self._log.warning(f"cluster log: cannot write {self._path}: {error}; retrying every minute", exc_info=bug)
         self._failing = self._incomplete = True
         self._schedule(RETRY)
 

@@ -16,6 +16,7 @@ import time
 from clusterd import __version__
 from clusterd.client import Client, ClientError, Denied, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host.log import configure_logging
 from clusterd.setup.audit import WEB_REALM
 from clusterd.terminal.messages import MAX_LINE, InvalidMessage, Opening
 from clusterd.terminal.session import Session
@@ -40,6 +41,7 @@ def arguments() -> argparse.ArgumentParser:
 
 def main(argv: list[str] | None = None) -> int:
     options = arguments().parse_args(argv)
+    log = configure_logging()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     browser = socket.socket(fileno=sys.stdin.fileno())
     try:
@@ -49,7 +51,7 @@ def main(argv: list[str] | None = None) -> int:
         browser.sendall(f"{error.message}\r\n{error.hint}\r\n".encode())
         return 0
     except (InvalidMessage, OSError) as error:
-        print(f"invalid connection: {error}", file=sys.stderr)
+        log.error(f"invalid connection: {error}")
         return 1
     started = time.monotonic()
     session = Session(browser, [LOGIN, "-h", opening.address])

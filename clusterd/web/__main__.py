@@ -25,8 +25,7 @@ from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.handlers.certificate_paths import CONFIGURATION, certificate_path
 from clusterd.host import proxmox
-from clusterd.host.log import configure_logging
-from clusterd.host.log_lines import add_level_option
+from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.memory import release_startup_memory
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
@@ -39,6 +38,7 @@ from clusterd.web.routes import all_routes
 from clusterd.web.terminal import MAX_MESSAGE
 from clusterd.web.tls import Identity
 from transport.core import Log
+from transport.io.failures import log_failure
 
 _RETRY, _RENEW = 1.0, 600.0
 """Seconds until the next check for a new certificate: after a failure, and after a success."""
@@ -91,9 +91,9 @@ async def serve(listening: limits.LimitedSocket, path: str, log: Log) -> int:
     udp_port = WEB_PORT if port == proxmox.web_port() else port  # pveproxy only uses TCP
     async with AsyncClient(path, name="clusterd-web") as client, serve_discovery(address, udp_port) as discovery_server:
         identity = Identity()
-        renewing = loop.create_task(_keep_certificate_current(identity, client, discovery_server, log))
+        renewing = log_failure(loop.create_task(_keep_certificate_current(identity, client, discovery_server, log)))
         changes = Changes(client)
-        following = loop.create_task(changes.follow())
+        following = log_failure(loop.create_task(changes.follow()))
         app = make_app(all_routes(path, client, changes, listening.admit), identity.is_own_name)
         server = Server(app, identity)
         release_startup_memory()

@@ -22,6 +22,7 @@ from clusterd.client import Failed, LimitExceeded, NotFound, UsageError
 from clusterd.client.errors import from_wire
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.setup.processes.program import module_command, module_environment
+from transport.io.failures import log_child_failure
 
 MAX_RUNNING = 4
 """Each process needs about 30 MiB."""
@@ -222,6 +223,8 @@ class Commands:
                 with contextlib.suppress(ProcessLookupError):
                     process.kill()
                 command.status = await process.wait()
+            if command.status == 1:
+                log_child_failure("clusterctl", bytes(command.output))
             await self._notify()
 
     async def _exchange(self, process: asyncio.subprocess.Process, command: Command, secret: str) -> None:

@@ -27,6 +27,7 @@ from clusterd.control.responses.status import Node, Status
 from clusterd.handlers.certificate_paths import AUTHORITY
 from clusterd.web.callers import Callers, credential_of
 from clusterd.web.requests import address_of
+from transport.io.failures import log_exception
 
 SOCKET = "/run/clusterd-terminal.sock"
 """Where systemd accepts connections for clusterd-terminal."""
@@ -147,6 +148,9 @@ async def _open_there(browser: WebSocket, node: Node, credential: str, address: 
     raise OSError("; ".join(failures))
 
 
+_DISCONNECTED = (OSError, ConnectionClosed, WebSocketDisconnect, RuntimeError)  # the last: a send after the close
+
+
 async def _pass_messages(browser: WebSocket, output: Output, send: Send) -> None:
     """Pass messages on in both directions until one side disconnects."""
 
@@ -166,8 +170,9 @@ async def _pass_messages(browser: WebSocket, output: Output, send: Send) -> None
             task.cancel()
         await asyncio.wait(running)
         for task in running:
-            if not task.cancelled():
-                task.exception()  # the other side has disconnected; without this call, asyncio would log it
+            error = None if task.cancelled() else task.exception()
+            if error is not None and not isinstance(error, _DISCONNECTED):
+                log_exception("internal error in a terminal", error)
 
 
 def _find_node(status: Status, name: str) -> Node:

@@ -49,6 +49,7 @@ class Instance:
         self._monitor = Monitor(folder / "monitor", self._on_event)
         self.execute = self._monitor.execute
         self._watching = asyncio.create_task(self._watch())
+        self._watching.add_done_callback(lambda task: task.cancelled() or task.result())  # the loop logs a failure
 
     @property
     def patience(self) -> int:

@@ -15,6 +15,7 @@ from pathlib import Path
 from transport.checksum import strip_checksum
 from transport.core import Log
 from transport.errors import WireError
+from transport.io.failures import log_failure
 
 QUARANTINED = ".damaged"
 """The suffix added to the name of a damaged state file."""
@@ -168,7 +169,7 @@ class FileWriter:
             if not self._closed and self._newest[path] == number:
                 self._submit(path, data, done, mode, number)
 
-        self._thread.submit(work)
+        log_failure(self._thread.submit(work))
 
     def close(self) -> None:
         """Finish the queued writes. This blocks until they are on disk."""

@@ -303,4 +303,4 @@ class Connection:
         self.close(f"internal error: {error!r}")
 
     def _report_bug(self, error: Exception) -> None:
-        self._log.error(f"{self.service.name}: internal error: {error!r}", exc_info=error)
+        self._log.error(f"{self.service.name}: internal error", exc_info=error)

@@ -24,6 +24,7 @@ from clusterd.control.server.credentials import peer_of
 from clusterd.control.server.time_budget import TimeBudget
 from transport.core import Log
 from transport.errors import Refused, WireError
+from transport.io.failures import log_failure
 
 MAX_CONNECTIONS = 1024
 MAX_OF_USER = 256
@@ -106,7 +107,7 @@ class IpcServer:
         try:
             error = service.check_access(request.credentials)
         except Exception as bug:
-            self._log.error(f"{request.service}: internal error: {bug!r}", exc_info=bug)
+            self._log.error(f"{request.service}: internal error", exc_info=bug)
             error = errno.EIO
         if not error and self._is_full(request.credentials.uid):
             error = errno.EMFILE
@@ -157,7 +158,7 @@ class IpcServer:
 
     def load(self, program: str) -> None:
         """Load the services of a program in the table, without blocking the loop for their modules."""
-        loaded = self._loop.run_in_executor(None, self._services.load, program)
+        loaded = log_failure(self._loop.run_in_executor(None, self._services.load, program))
         loaded.add_done_callback(lambda _: self._services.create(program))
 
     def forget(self, listener: Listener) -> None:

@@ -31,8 +31,7 @@ from clusterd.compat.listener.shared_files import SharedFiles
 from clusterd.compat.pve2.rrd_files import RrdFiles, installed_layout
 from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host.log import configure_logging
-from clusterd.host.log_lines import add_level_option
+from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.systemd import Notifier
 from transport.core import Log
 
@@ -64,7 +63,7 @@ async def repeat(job: Callable[[], Coroutine[Any, Any, None]], log: Log) -> None
         try:
             await job()
         except Exception as error:
-            log.error(f"internal error: {error!r}", exc_info=error)
+            log.error("internal error", exc_info=error)
         await asyncio.sleep(_REPEAT)
 
 

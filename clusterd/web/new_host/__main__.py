@@ -8,6 +8,7 @@ This process ends with the other one.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import socket
 import sys
@@ -15,6 +16,7 @@ from asyncio import constants
 
 from clusterd.client import AsyncClient
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host.log import configure_logging
 from clusterd.host.tls import load_certificate
 from clusterd.setup.host_requests import MAX_REQUEST
 from clusterd.web import limits
@@ -44,8 +46,16 @@ async def serve(channel: socket.socket, listening: limits.LimitedSocket) -> None
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     server.stop()
     await tasks[0]
+    with contextlib.suppress(ConnectionError):  # the root process has ended
+        if tasks[1].done():
+            tasks[1].result()
+
+
+def main() -> None:
+    configure_logging("warning")
+    to_root, own_port = (socket.socket(fileno=int(descriptor)) for descriptor in sys.argv[1:3])
+    asyncio.run(serve(to_root, limits.LimitedSocket(own_port)))
 
 
 if __name__ == "__main__":
-    to_root, own_port = (socket.socket(fileno=int(descriptor)) for descriptor in sys.argv[1:3])
-    asyncio.run(serve(to_root, limits.LimitedSocket(own_port)))
+    main()

@@ -27,6 +27,7 @@ from clusterd.web.new_host.root_process import RootProcess
 from clusterd.web.pages.login import set_theme
 from clusterd.web.render import render
 from clusterd.web.requests import read_form
+from transport.io.failures import log_failure
 from transport.link.events import format_address
 
 _MEASURED = 30.0
@@ -185,7 +186,7 @@ class SetupPages:
         if self._command is not None and self._command.status is None:
             raise UsageError("another command is still running")
         self._command = _describe(request, {"title": title, "back": back})
-        self._task = asyncio.create_task(self._run(self._command, request))
+        self._task = log_failure(asyncio.create_task(self._run(self._command, request)))
         return RedirectResponse("/progress", 303)
 
     async def _run(self, command: Command, request: Create | Join) -> None:

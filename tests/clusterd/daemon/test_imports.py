@@ -16,7 +16,7 @@ import clusterd.daemon.daemon, clusterd.host.loop_watch.loop
 print(*sys.modules)
 """
 HEAVY = {
-    *("rich", "structlog", "jinja2", "starlette", "uvicorn", "pyrage"),
+    *("rich", "jinja2", "starlette", "uvicorn", "pyrage"),
     *("cryptography.x509", "cryptography.hazmat.primitives.serialization"),
     *("importlib.metadata", "email", "zipfile", "http", "multiprocessing"),
     *("clusterd.cli", "clusterd.web", "clusterd.mount", "clusterd.compat.corosync", "clusterd.compat.pve2"),

@@ -16,7 +16,7 @@ from cfs.node_status.service import EntryLogged, ValueChanged
 from cfs.tree.operations import Kind, Operation
 from clusterd.handlers.context import HandlerContext
 from clusterd.handlers.node_values import NodeValues
-from clusterd.host import log_lines
+from clusterd.host import log
 from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster, config_text
 from transport.errors import BadArgument
@@ -229,7 +229,7 @@ def test_debug_logging_can_be_switched_at_run_time(wired: World) -> None:
     """Existing loggers follow the switch, and `.debug` shows it."""
     _, nodes = wired
     stream = io.StringIO()
-    logger = log_lines.open_daemon_log("info", stream)
+    logger = log.configure_logging("info", stream)
     logger.debug("unseen")
     assert nodes[1].local.special(".debug")["text"] == "0\n"
     assert nodes[1].local.set_debug(True) == {"debug": True}

@@ -80,11 +80,10 @@ async def test_an_old_kernel_is_refused_with_a_line(other: Other):
 
 
 async def test_internal_error_fails_one_request_only(other: Other):
-    """After an internal error, the caller gets EIO, one traceback is logged, and the next request is served."""
+    """After an internal error, the caller gets EIO, the exception is logged, and the next request is served."""
     assert [await other.asks(request(OPEN, "0180000000000000")) for _ in range(2)] == [EIO, EIO]
     assert await other.asks(request(STATFS, "")) == replies.empty(3)
-    (line,) = other.log.lines
-    assert "ZeroDivisionError" in line and "in serve" in line
+    assert "'exc_info': ZeroDivisionError()" in other.log.lines[0]
 
 
 async def test_internal_error_in_a_change_leaves_its_outcome_unknown(other: Other):

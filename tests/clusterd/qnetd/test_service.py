@@ -35,12 +35,13 @@ INIT = encode(
     )
 )
 RUN = "import sys; from clusterd.qnetd import __main__; sys.exit(__main__.main(sys.argv[1:]))"
-HEAVY = {"cryptography", "msgpack", "pydantic", "rich", "structlog", "uvloop"}
+HEAVY = {"cryptography", "msgpack", "pydantic", "rich", "uvloop"}
 
 
 def test_the_service_loads_no_heavy_packages():
     """The process has to stay below 30 MiB. tests/live/arbiter/test_arbiter_service.py measures it."""
-    program = "import sys, clusterd.qnetd.__main__, clusterd.qnetd.service; print(*sys.modules)"
+    program = "import sys, clusterd.qnetd.__main__, clusterd.qnetd.service\n"
+    program += "clusterd.qnetd.__main__.configure_logging(); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert {name.partition(".")[0] for name in done.stdout.split()} & HEAVY == set()
 
@@ -142,9 +143,8 @@ def test_an_internal_error_ends_the_process(arbiter: RunningArbiter):
         connection.sendall(b"data")
         assert arbiter.process is not None
         assert arbiter.process.wait(10) == 1
-    assert arbiter.log()[-1].startswith("internal error, exiting so that the service restarts: TypeError"), (
-        arbiter.log()
-    )
+    assert "internal error, exiting so that the service restarts: TypeError" in arbiter.log()
+    assert "TypeError: 'NoneType' object is not callable" in arbiter.log()[-1]
 
 
 def test_a_restart_keeps_clusters_and_tokens(arbiter: RunningArbiter):

@@ -26,7 +26,7 @@ pytestmark = [
 ]
 
 BUILD = str(ROOT / "native/deb.sh")
-SYSTEM = "iproute2,procps,python3,python3-cryptography,systemd,systemd-sysv"
+SYSTEM = "iproute2,procps,python3,python3-cryptography,python3-structlog,systemd,systemd-sysv"
 UNITS = ("clusterd", "clusterd-mount", "clusterd-web")
 APT = ("apt-get", "install", "--yes", "--quiet", "--allow-downgrades", "--no-install-recommends")
 STEPS = ("prerm", "preinst", "postrm", "unpacked", "postinst", "done")
