@@ -33,6 +33,7 @@ from transport.link.fragments import WHOLE_OVERHEAD, Fragmenter, Reassembler
 from transport.link.links import LinkEvent, Links, Resolve
 from transport.link.packets import PING
 from transport.link.path import NEVER
+from transport.link.reasons import PathCode, PathReason
 from transport.link.status import PathRow
 from transport.link.trains import cut_train
 from transport.probe.wire import PREFIX
@@ -94,8 +95,13 @@ FRAGMENTS_AFTER_LOSS = 1.0
 """Seconds after a resent message for which nothing is sealed as a train. Forged pieces cannot spoil fragments."""
 
 _REJECTED = {
-    Rejection.CLUSTER_KEY: "{} uses a different cluster key: copy authkey from a member to the node without quorum",
-    Rejection.IDENTITY: "{} or this node has an identity other than the listed one: run `clusterctl doctor` on both",
+    Rejection.CLUSTER_KEY: PathReason(
+        PathCode.WRONG_KEY, "{} uses a different cluster key: copy authkey from a member to the node without quorum"
+    ),
+    Rejection.IDENTITY: PathReason(
+        PathCode.WRONG_IDENTITY,
+        "{} or this node has an identity other than the listed one: run `clusterctl doctor` on both",
+    ),
 }
 _FORMS_RING = ("join", "merge", "commit")  # kinds of frames, see Send
 _PROGRESS = 0x60  # first byte of a session payload for the ring
@@ -197,7 +203,7 @@ class Endpoint:
         else:
             self.security.dropped.malformed += 1
 
-    def on_refused(self, link: LinkId, address: Address, reason: str, sure: bool, now: float) -> None:
+    def on_refused(self, link: LinkId, address: Address, reason: PathReason, sure: bool, now: float) -> None:
         """Handle a socket error: nothing is listening at `address`, or there is no route to it.
 
         sure: see Links.on_refused.
@@ -487,7 +493,8 @@ class Endpoint:
         for place, row in enumerate(rows):
             rejection = self.security.rejection(row.peer, now) if row.state == "down" else None
             if rejection is not None:
-                rows[place] = replace(row, reason=_REJECTED[rejection].format(row.name))
+                code, text = _REJECTED[rejection]
+                rows[place] = replace(row, reason=text.format(row.name), code=code)
         return rows
 
     @property

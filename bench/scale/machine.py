@@ -29,6 +29,7 @@ from transport.core import SilentLog
 from transport.events import Persist
 from transport.groups import GroupChange, GroupMessage
 from transport.ids import LinkId, NodeId
+from transport.link.reasons import REFUSED
 from transport.security.handshake import SESSION
 
 GOODBYE = 1.0  # seconds from SIGTERM to the end of a process
@@ -116,7 +117,7 @@ class Machine:
         return True
 
     def refused(self, link: LinkId, address: Address) -> None:
-        self.call(lambda node, now: node.on_refused(link, address, "connection refused", True, now))
+        self.call(lambda node, now: node.on_refused(link, address, REFUSED, True, now))
 
     def _disk_answered(self, receipt: int, error: str | None) -> None:
         self.call(lambda node, now: node.on_disk_answers([(receipt, error)], now))

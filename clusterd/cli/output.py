@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Callable
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))} | {9: "\\t", 10: "\\n", 13: "\\r"}
@@ -92,6 +93,17 @@ def write_stderr(text: str) -> None:
         sys.stderr.flush()
     except OSError:  # stderr is closed or full; the exit status still reports the error
         pass
+
+
+def format_moment(then: float) -> str:
+    """Return a Unix time as `11:29`, with the date if it is not today's."""
+    local = time.localtime(then)
+    return time.strftime("%H:%M" if local[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M", local)
+
+
+def format_since(then: float | None) -> str:
+    """Return the words that follow a problem, such as ` (since 11:29)`, or "" if its time is unknown."""
+    return f" (since {format_moment(then)})" if then else ""
 
 
 def printable(text: str) -> str:

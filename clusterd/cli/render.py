@@ -13,11 +13,11 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.cli.output import format_size, printable
+from clusterd.cli.output import format_moment, format_since, format_size, printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, SetAside
-    from clusterd.control.responses.status import ClusterInfo, LeaseRow, Links, Node, Problem, Status, StoreInfo
+    from clusterd.control.responses.status import ClusterInfo, LeaseRow, Link, Links, Node, Problem, Status, StoreInfo
 
 _PIPE_WIDTH = 500  # columns in a pipe unless COLUMNS is set, so that lines are not wrapped
 GOOD, BAD, DIM = "green", "bold red", "dim"
@@ -109,9 +109,8 @@ def problems(rows: list[Problem]) -> Table:
     """Return a table of problems, each followed by its fix."""
     grid = Table.grid(padding=(0, 2, 0, 0))
     for one in rows:
-        grid.add_row(
-            Text(one["severity"], BAD if one["severity"] == "error" else "yellow"), Text(printable(one["text"]))
-        )
+        text = Text.assemble(printable(one["text"]), (format_since(one.get("since")), "dim"))
+        grid.add_row(Text(one["severity"], BAD if one["severity"] == "error" else "yellow"), text)
         if one["fix"]:
             grid.add_row("", Text(f"> {printable(one['fix'])}", "bold"))
     return grid
@@ -251,7 +250,7 @@ def links(answer: Links) -> RenderableType:
             format_size(link["rx_bytes"]),
         )
     reasons = [
-        Text(f"Link {link['link']} to {link['name']} is {link['state']}: {link['reason']}", "yellow")
+        Text(f"Link {link['link']} to {link['name']} is {_link_state(link)}: {link['reason']}", "yellow")
         for link in answer["links"]
         if link["reason"]
     ]
@@ -259,6 +258,10 @@ def links(answer: Links) -> RenderableType:
     if not answer["links"]:
         return Group(Text("No links: this is the only node."), Text(f"Dropped: {dropped}"))
     return Group(table, Text("* currently used for data"), *reasons, Text(f"Dropped: {dropped}"))
+
+
+def _link_state(link: Link) -> str:
+    return "up" if link["state"] == "up" else f"{link['state']} since {format_moment(link['since'])}"
 
 
 def entries(rows: list[Entry]) -> Table:

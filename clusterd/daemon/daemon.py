@@ -535,7 +535,7 @@ class Daemon:
         node = self.node
         if trouble.kind in ("refused", "unreachable") and trouble.address is not None:
             self.backend.network.probing.on_refused(trouble.link, trouble.address, trouble.reason)
-            self._driver.call_core(node.on_refused, trouble.link, trouble.address, trouble.reason, trouble.sure)
+            self._driver.call_core(node.on_refused, trouble.link, trouble.address, trouble.path_reason, trouble.sure)
         elif trouble.kind == "too_big" and trouble.address is not None:
             self._driver.call_core(node.on_too_big, trouble.link, trouble.address, trouble.size, trouble.sure)
         elif trouble.kind in ("bound", "unbound"):

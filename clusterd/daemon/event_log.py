@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from functools import partial
+from syslog import LOG_WARNING
 from typing import Any
 
 from cfs.events import StoreStatus, TreeChanged, TreeReplaced
@@ -64,13 +65,14 @@ class EventLog:
         self.status = ""
         self._links = LinkLog(log, node.endpoint.links.path_rows, later)
         self._link_history = LinkHistory(
-            node.endpoint.links.path_rows, partial(_last_entry, node, "link"), write, later
+            node.endpoint.links.path_rows, partial(_was_warning, node, "link"), write, later
         )
-        self._store_history = StoreHistory(node.replica.status, partial(_last_entry, node, "store"), write, later)
+        self._store_history = StoreHistory(node.replica.status, partial(_was_warning, node, "store"), write, later)
         self._ring_history = RingHistory(
-            lambda: node.active_config.config, partial(_last_entry, node, "quorum"), write, later
+            lambda: node.active_config.config, partial(_was_warning, node, "quorum"), write, later
         )
         self._members: dict[NodeId, int] = {}  # the last logged members and their incarnations
+        self._left: frozenset[NodeId] = frozenset()  # the absent nodes that have announced their departure
         self._unlogged: ConfigurationChange | None = None  # logged together with its verdict
         self._verdict: tuple[bool, str] | None = None
         self._store: tuple[str, bool, str] | None = None
@@ -94,13 +96,18 @@ class EventLog:
         parts = [f"ring {change.ring_id} with {', '.join(name(n) for n in change.members)}"]
         if change.joined:
             parts.append("joined: " + ", ".join(name(n) for n in change.joined))
-        if change.left:
-            parts.append("left: " + ", ".join(name(n) for n in change.left))
+        left = {node for node in change.left if self._node.endpoint.srp.has_left(node)}
+        self._left = frozenset(self._left - set(change.members) | left)
+        lost = [node for node in change.left if node not in left and node not in change.members]
+        for word, nodes in ("left", sorted(left)), ("stopped responding", lost):
+            if nodes:
+                parts.append(f"{word}: {', '.join(map(name, nodes))}")
         data: dict[str, object] = {
             "ring_id": str(change.ring_id),
             "members": list(change.members),
             "joined": list(change.joined),
             "left": list(change.left),
+            "lost": lost,
         }
         self._push_event("membership", "; ".join(parts), data)
         self._unlogged = change
@@ -118,7 +125,7 @@ class EventLog:
         if line := "; ".join(filter(None, news)):
             self._log.info(line)
         if self._members:
-            self._ring_history.on_state(RingState(self._members, verdict.quorate, verdict.reason))
+            self._ring_history.on_state(RingState(self._members, verdict.quorate, verdict.reason, self._left))
         self._notify_systemd(
             f"{state}, {len(verdict.members)} of {len(self._node.active_config.config.votes)} nodes present"
         )
@@ -131,7 +138,7 @@ class EventLog:
         before, self._members = self._members, change.incarnations
         if before == self._members:
             return "membership: interrupted for a moment, but all members are still present"
-        news = describe_members(before, self._members, self._node.active_config.config)
+        news = describe_members(before, self._members, self._left, self._node.active_config.config)
         return f"membership: {news}" if news else ""
 
     def on_path(self, change: PathChange) -> None:
@@ -258,7 +265,7 @@ class EventLog:
         self._notify.status(status)
 
 
-def _last_entry(node: Node, kind: LogKind) -> str:
-    """Return the text of this node's last entry of this kind in the cluster log, or ""."""
+def _was_warning(node: Node, kind: LogKind) -> bool | None:
+    """Return True if this node's last entry of this kind in the cluster log is a warning, or None if there is none."""
     selected = LogFilter(node=node.me, accepts_tag=tag_of(kind).__eq__)
-    return next((entry.text for _, entry in node.node_status.log.newest(1, selected)), "")
+    return next((entry.priority <= LOG_WARNING for _, entry in node.node_status.log.newest(1, selected)), None)

@@ -28,19 +28,15 @@ MAX_RECENT = 60
 UNSTABLE = 300.0
 """Seconds between comparisons beyond MAX_RECENT."""
 _HOUR = 3600.0
-QUORATE, NOT_QUORATE = "quorate", "not quorate"
-"""The first words of an entry about quorum."""
-WRITABLE = "the files of this node can be changed again"
-"""The entry about a store that no longer needs attention."""
 FAILED = ("damaged", "disk_error")
 """States of a store that need an administrator's attention."""
-
-_DOWN = " is down: "
 
 Later = Callable[[float, Callable[[], None]], object]
 """Calls a function after a number of seconds."""
 Write = Callable[[LogKind, str, bool], None]
 """Adds an entry to the cluster log: its kind, its text, and True for a warning."""
+WasWarning = Callable[[], bool | None]
+"""Returns whether this node's last entry of one kind, even from before a restart, is a warning; None without one."""
 
 
 class Pace:
@@ -74,20 +70,30 @@ class Pace:
 
 @dataclass(frozen=True, slots=True)
 class RingState:
-    """The state of a ring. members: node -> incarnation, which changes when the node's daemon restarts."""
+    """The state of a ring.
+
+    members: node -> incarnation, which changes when the node's daemon restarts.
+    left:    the absent nodes that have announced their departure.
+    """
 
     members: Mapping[NodeId, int]
     quorate: bool
     reason: str
+    left: frozenset[NodeId] = frozenset()
 
 
-def describe_members(before: Mapping[NodeId, int], now: Mapping[NodeId, int], config: ClusterConfig) -> str:
-    """Return which members have left, restarted or joined, or "" if there is nothing to report.
+def describe_members(
+    before: Mapping[NodeId, int], now: Mapping[NodeId, int], left: frozenset[NodeId], config: ClusterConfig
+) -> str:
+    """Return which members are gone, have restarted or have joined, or "" if there is nothing to report.
 
     before, now: the members' incarnations. Removed nodes are reported by those who remove them.
+    left:        see RingState.
     """
+    gone = before.keys() & config.votes.keys() - now.keys()
     groups = {
-        "left": before.keys() & config.votes.keys() - now.keys(),
+        "left": gone & left,
+        "stopped responding": gone - left,
         "restarted": {node for node in before.keys() & now.keys() if before[node] != now[node]},
         "joined": now.keys() - before.keys() - {config.me},
     }
@@ -99,19 +105,18 @@ def describe_members(before: Mapping[NodeId, int], now: Mapping[NodeId, int], co
 class RingHistory:
     """Reports changes of membership and quorum.
 
-    config:      returns the active configuration.
-    last_report: returns the text of this node's last entry about quorum, or "". It may be from before a restart.
+    config: returns the active configuration.
     """
 
     def __init__(
         self,
         config: Callable[[], ClusterConfig],
-        last_report: Callable[[], str],
+        was_warning: WasWarning,
         write: Write,
         later: Later,
     ) -> None:
         self._config = config
-        self._last_report = last_report
+        self._was_warning = was_warning
         self._pace = Pace(write, later, self._compare)
         self._now: RingState | None = None
         self._before: RingState | None = None  # at the last comparison; None since the daemon's start
@@ -127,31 +132,29 @@ class RingHistory:
         config = self._config()
         reports = config.me == min(now.members)
         started = f"{config.name_of(config.me)} started"
-        news = describe_members(before.members, now.members, config) if before is not None else started
+        news = describe_members(before.members, now.members, now.left, config) if before is not None else started
         if reports and news:
             present, listed = len(now.members), len(config.votes)
             some = f"{present} of {listed} nodes {'is' if present == 1 else 'are'} present"
             state = "" if listed == 1 else f": {some if present < listed else 'all nodes are present'}"
             self._pace.write("membership", news + state, False)
-        last = self._last_report()
-        known = before.quorate if before is not None else last.startswith(QUORATE) if last else None
-        must_end = last.startswith(NOT_QUORATE)  # who has reported a loss also reports its end
-        if now.quorate != known and (reports or must_end):
-            self._pace.write("quorum", f"{QUORATE if now.quorate else NOT_QUORATE}: {now.reason}", not now.quorate)
+        lost = self._was_warning()
+        known = before.quorate if before is not None else None if lost is None else not lost
+        if now.quorate != known and (reports or lost):  # who has reported a loss also reports its end
+            self._pace.write("quorum", f"{'quorate' if now.quorate else 'not quorate'}: {now.reason}", not now.quorate)
 
 
 class LinkHistory:
     """Reports which of this node's links have failed or recovered.
 
-    rows:        returns the current state of all paths.
-    last_report: returns the text of this node's last entry about its links, or "". It may be from before a restart.
+    rows: returns the current state of all paths.
     """
 
     def __init__(
-        self, rows: Callable[[], Sequence[PathRow]], last_report: Callable[[], str], write: Write, later: Later
+        self, rows: Callable[[], Sequence[PathRow]], was_warning: WasWarning, write: Write, later: Later
     ) -> None:
         self._rows = rows
-        self._last_report = last_report
+        self._was_warning = was_warning
         self._pace = Pace(write, later, self._compare)
         self._delay = STARTING
         self._down: frozenset[tuple[NodeId, LinkId]] = frozenset()
@@ -175,31 +178,28 @@ class LinkHistory:
             if down != was_down:
                 changes.setdefault((row.link, down), []).append(row)
         self._down = frozenset(still_down)
-        if started and reached and not still_down and _DOWN in self._last_report():
+        if started and reached and not still_down and self._was_warning():
             self._pace.write("link", "all links to the connected nodes are up again", False)
         for (link, down), paths in sorted(changes.items(), key=lambda change: change[0]):
-            state = f"{_DOWN}{paths[0].reason}" if down else " is up again"
+            state = f" is down: {paths[0].reason}" if down else " is up again"
             self._pace.write("link", f"link {link} to {', '.join(row.name for row in paths)}{state}", down)
 
 
 class StoreHistory:
     """Reports when this node's copy of the tree needs an administrator's attention, and when it is writable again.
 
-    status:      returns the store's status.
-    last_report: returns the text of this node's last entry about its store, or "". It may be from before a restart.
+    status: returns the store's status.
     """
 
-    def __init__(
-        self, status: Callable[[], StoreStatus], last_report: Callable[[], str], write: Write, later: Later
-    ) -> None:
+    def __init__(self, status: Callable[[], StoreStatus], was_warning: WasWarning, write: Write, later: Later) -> None:
         self._status = status
-        self._last_report = last_report
+        self._was_warning = was_warning
         self._pace = Pace(write, later, self._compare)
         self._failed: bool | None = None  # None until the first status
 
     def on_status(self, status: StoreStatus) -> None:
         if self._failed is None:
-            self._failed = self._last_report() not in ("", WRITABLE)
+            self._failed = bool(self._was_warning())
         if self._failed or _has_failed(status):
             self._pace.schedule()
 
@@ -210,7 +210,7 @@ class StoreHistory:
             self._pace.write("store", f"{status.state.replace('_', ' ')}: {status.reason}", True)
         elif self._failed and status.writable:
             self._failed = False
-            self._pace.write("store", WRITABLE, False)
+            self._pace.write("store", "the files of this node can be changed again", False)
 
 
 def _has_failed(status: StoreStatus) -> bool:

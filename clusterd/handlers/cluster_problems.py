@@ -15,7 +15,8 @@ from clusterd.handlers.problems import FailedLink, NodeReport
 from clusterd.node.node import Node
 from transport.core import Log
 from transport.errors import Refused
-from transport.link.status import SINGLE, PathRow
+from transport.link.reasons import PathCode
+from transport.link.status import PathRow
 
 INTERVAL = 1.0
 """Seconds between updates. A link must be down in two consecutive ones, because links come up one by one."""
@@ -96,9 +97,9 @@ class ClusterProblems:
     def find(self, status: Status) -> list[Problem]:
         """Return the problems of the cluster, worst first. status: this node's current status."""
         offline = any(not node["online"] for node in status["nodes"])
-        rows = self._node.endpoint.links.path_rows() if offline else []
-        reasons = {row.peer: row.reason for row in reversed(rows) if row.state == "down"}  # of each node's first link
-        found = problems.quorum_problems(status, reasons)
+        rows = self._node.endpoint.path_rows(self._now()) if offline else []
+        paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
+        found = problems.quorum_problems(status, paths)
         if missing := device_summary.witness_problem(status):
             found.append(missing)
         if len(status["quorum"]["members"]) < 2:  # otherwise, `_shared` contains these links
@@ -155,7 +156,8 @@ class ClusterProblems:
         name_of = self._node.active_config.config.name_of
         rows = [row for row in self._node.endpoint.links.path_rows() if row.peer in members]
         down = {(row.link, row.peer): row for row in rows if row.state != "up"}
-        lasting = [FailedLink(row.link, row.peer, row.reason or "") for key, row in down.items() if key in self._down]
+        me = name_of(self._node.me)
+        lasting = [FailedLink(*key, problems.describe_path(row, me)) for key, row in down.items() if key in self._down]
         self._down = frozenset(down)
         found = [*self._own.values(), *self._refused_joins()]
         device = device_status(self._node, self._unix_time)
@@ -187,7 +189,7 @@ class ClusterProblems:
         me = self._node.active_config.config.name_of(self._node.me)
         text = f"link {row.link} from {me} to {row.name}: {row.reason}"
         fix = "Find the firewall rule, tunnel or switch that drops these packets"
-        if row.reason == SINGLE:
+        if row.code is PathCode.TRAINS_FILTERED:
             fix = "Exempt the cluster's UDP ports from packet length rules on both hosts"
         return problems.warning("firewall", self._node.me, text, fix, code="link_filtered")
 

@@ -20,6 +20,7 @@ from transport.errors import BadArgument, QueueFull, Refused, WireError
 from transport.events import PeerMessage, ProbeReceived
 from transport.ids import MAX_LINKS, LinkId, NodeId
 from transport.link.events import Address
+from transport.link.reasons import PathCode
 from transport.link.status import PathRow
 from transport.probe.prober import PathMeasurement, ProbePath
 
@@ -192,7 +193,8 @@ class NetworkMeasurements:
             row["state"], row["reason"] = "unmeasured", OLDER_VERSION
         else:
             reason = (path.reason if path is not None else None) or "no answer"
-            row["state"], row["reason"] = "refused" if reason.startswith("refused") else "silent", reason
+            refused = path is not None and path.code is PathCode.REFUSED
+            row["state"], row["reason"] = "refused" if refused else "silent", reason
 
 
 def _explain_silence(row: ProbeRow, heard: int) -> None:

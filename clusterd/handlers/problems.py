@@ -12,12 +12,16 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from itertools import combinations
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.control import frames
 from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.responses.status import Problem, Status
 from clusterd.handlers.wording import join_names
+from transport.link.reasons import PathCode
+
+if TYPE_CHECKING:
+    from transport.link.status import PathRow
 
 KEY = "clusterd/problems"
 """The status value with a node's report. There is none while the cluster has no problems."""
@@ -141,8 +145,8 @@ def sort_problems(found: Iterable[Problem]) -> list[Problem]:
 # -- problems that follow from a node's status -------------------------------------------------------------------
 
 
-def quorum_problems(status: Status, reasons: Mapping[int, str | None]) -> list[Problem]:
-    """Return the problems with membership, quorum and files. reasons: why other nodes cannot be reached, if known."""
+def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Problem]:
+    """Return the problems with membership, quorum and files. paths: a failed path to each node that has one."""
     cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
     if removed := cluster.get("removed"):
         text = f"{removed['by']} removed this node from the cluster"
@@ -153,7 +157,7 @@ def quorum_problems(status: Status, reasons: Mapping[int, str | None]) -> list[P
     if "Forced" in quorum["flags"]:
         text = "local mode: what is written now is stored only on this node"
         return [warning("quorum", me, text, None, code="local_mode")]
-    found = [*_offline_nodes(status, reasons), *_store_problems(status)]
+    found = [*_offline_nodes(status, paths), *_store_problems(status)]
     if not quorum["quorate"] and not found:
         text = f"not quorate: {quorum['reason']}"
         found.append(error("quorum", None, text, "clusterctl explain quorum", code="no_quorum"))
@@ -168,7 +172,7 @@ def quorum_problems(status: Status, reasons: Mapping[int, str | None]) -> list[P
     return found
 
 
-def _offline_nodes(status: Status, reasons: Mapping[int, str | None]) -> list[Problem]:
+def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem]:
     found = []
     make = warning if status["quorum"]["quorate"] else error
     for node in status["nodes"]:
@@ -178,15 +182,35 @@ def _offline_nodes(status: Status, reasons: Mapping[int, str | None]) -> list[Pr
             text = f"{node['name']} has not joined the others yet"
             found.append(make("quorum", node["id"], text, None, code="node_joining"))
             continue
-        why = (reasons.get(node["id"]) or "").replace("this node", status["node"]["name"])
+        text, fix = _explain_absence(node["name"], paths.get(node["id"]), status["node"]["name"])
         hold = f" ({node['reason']})" if node.get("reason") else ""
-        if "no process is listening" in why:
-            command, text = "start", f"{node['name']} answers, but clusterd is not running there"
-        else:
-            command, text = "doctor", f"{node['name']} is offline{f': {why}' if why else ''}"
-        fix = f"on {node['name']}: clusterctl {command}"
         found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found
+
+
+def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str]:
+    """Return why a node is offline, and the fix. path: None if all its links are up. me: this node's name."""
+    doctor = f"on {name}: clusterctl doctor"
+    if path is None:
+        return f"{name} is offline", doctor
+    if path.code is PathCode.REFUSED:
+        return f"{name} answers, but clusterd is not running there", f"on {name}: clusterctl start"
+    fixes: dict[PathCode | None, str] = {
+        PathCode.ONE_WAY: doctor,
+        PathCode.WRONG_KEY: "Copy authkey from a member to the node without quorum, and restart clusterd there",
+        PathCode.WRONG_IDENTITY: f"on {name}: clusterctl doctor; on {me}: clusterctl doctor",
+    }
+    return f"{name} is offline: {describe_path(path, me)}", fixes.get(path.code, f"Switch it on; if it is on, {doctor}")
+
+
+def describe_path(path: PathRow, me: str) -> str:
+    """Return why a path is down, in words that are right on every node. me: the node at which the path begins."""
+    texts: dict[PathCode | None, str] = {
+        PathCode.ONE_WAY: f"{path.name} does not receive {me}'s packets on link {path.link}",
+        PathCode.WRONG_KEY: f"{path.name} and {me} use different cluster keys",
+        PathCode.WRONG_IDENTITY: f"{path.name} or {me} has an identity other than the listed one",
+    }
+    return texts.get(path.code, path.reason or "")
 
 
 def _store_problems(status: Status) -> list[Problem]:
@@ -216,7 +240,7 @@ def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Pr
         for link, peer, reason in report.links:
             if peer in reports:
                 pair = (min(node, peer), max(node, peer))
-                failed.setdefault(link, {}).setdefault(pair, reason.replace("this node", name_of(node)))
+                failed.setdefault(link, {}).setdefault(pair, reason)
     found = list[Problem]()
     for link, pairs in sorted(failed.items()):
         found += _failures_of_link(link, pairs, sorted(reports), name_of)

@@ -160,6 +160,7 @@ class NodeViews:
                 "mtu": row.mtu,
                 "since": round(row.since + offset, 3),
                 "reason": row.reason,
+                "reason_code": row.code.value if row.code else None,
                 "tx_packets": row.tx_packets,
                 "rx_packets": row.rx_packets,
                 "tx_bytes": row.tx_bytes,

@@ -24,6 +24,7 @@ from transport.endpoint import Transmit
 from transport.errors import NoQuorum, QueueFull
 from transport.ids import LinkId, NodeId
 from transport.link.events import Address
+from transport.link.reasons import PathReason
 from transport.witness import RecoveryClaim
 
 DISK_PATIENCE = 2.0
@@ -54,7 +55,7 @@ class Node(Router):
                 return  # the token must not wait for the services: `poll_transmit` continues when it has left
         self._continue(now)
 
-    def on_refused(self, link: LinkId, address: Address, reason: str, sure: bool, now: float) -> None:
+    def on_refused(self, link: LinkId, address: Address, reason: PathReason, sure: bool, now: float) -> None:
         """See Endpoint.on_refused."""
         self._check_lease(now)
         self.endpoint.on_refused(link, address, reason, sure, now)

@@ -48,7 +48,7 @@ def _to_problem(trouble: Trouble, node: int) -> Problem:
         "fix": trouble.fix or None,
         "check": "guests",
         "code": trouble.code,
-        "since": float(trouble.since),
+        "since": float(min(max(trouble.since, 0), 1 << 33)),  # a time of which a date can be made
     }
     if trouble.guest:
         problem["guest"] = trouble.guest

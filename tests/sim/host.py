@@ -39,6 +39,7 @@ from tests.transport.totem import evs
 from transport.events import ConfigurationChange, Persist
 from transport.ids import LinkId, NodeId
 from transport.io.input_clock import InputClock
+from transport.link.reasons import REFUSED
 from transport.link.trains import split_trains
 from transport.totem.stats import Stats
 
@@ -296,9 +297,7 @@ class SimulatedHost:
     def on_refused(self, target: NodeId, link: LinkId) -> None:
         """Handle "ICMP port unreachable" for a datagram of this machine."""
         self.do(
-            lambda node: node.on_refused(
-                link, self._world.network.address(target, link), "connection refused", True, self.now()
-            )
+            lambda node: node.on_refused(link, self._world.network.address(target, link), REFUSED, True, self.now())
         )
 
     def set_clock_offset(self, seconds: float) -> None:

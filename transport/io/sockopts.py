@@ -16,6 +16,7 @@ from functools import lru_cache
 
 from transport.ids import LinkId
 from transport.link.events import Address
+from transport.link.reasons import REFUSED, PathCode, PathReason
 
 SOL_UDP, UDP_SEGMENT, UDP_GRO = 17, 103, 104
 BUFFER_BYTES = 8 << 20
@@ -48,6 +49,11 @@ class SocketTrouble:
     address: Address | None = None
     size: int = 0
     sure: bool = True
+
+    @property
+    def path_reason(self) -> PathReason:
+        """The reason for the path to `address`. Only for the kinds refused and unreachable."""
+        return PathReason(PathCode(self.kind), self.reason)
 
 
 def open_socket(address: Address, buffer_bytes: int = BUFFER_BYTES) -> socket.socket:
@@ -148,13 +154,13 @@ def read_errors(sock: socket.socket, link: LinkId) -> list[SocketTrouble]:
 def make_trouble(link: LinkId, code: int, address: Address, mtu: int, sure: bool) -> SocketTrouble | None:
     """Return the SocketTrouble for an errno reported for `address`, or None if the error does not affect any path."""
     if code == errno.ECONNREFUSED:
-        return SocketTrouble(link, "refused", "refused: no process is listening on that port", address, sure=sure)
+        return SocketTrouble(link, "refused", REFUSED.text, address, sure=sure)
     if code == errno.EMSGSIZE:
         return SocketTrouble(link, "too_big", f"packets larger than {mtu} bytes are dropped", address, mtu, sure)
     if code in _UNREACHABLE:
         return SocketTrouble(link, "unreachable", f"unreachable: {os.strerror(code).lower()}", address, sure=sure)
     if code in _GONE:
-        return SocketTrouble(link, "unreachable", "this node no longer has that address", address, sure=sure)
+        return SocketTrouble(link, "unreachable", "the sender no longer has its own address", address, sure=sure)
     if code < 0 and "%" in address[0]:  # an error of getaddrinfo(3)
         return SocketTrouble(link, "unreachable", _no_interface(address), address, sure=sure)
     return None

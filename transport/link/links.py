@@ -26,6 +26,7 @@ from transport.link.fragments import OVERHEAD_RING, budget_of
 from transport.link.mtu import SAFE_V4, headers
 from transport.link.path import NEVER, Path
 from transport.link.peer import Peer, Route
+from transport.link.reasons import REFUSED, PathReason
 from transport.link.status import PathRow, make_row
 from transport.link.trains import MAX_PER_MINUTE, PROBES, MergeCheck, train_length
 
@@ -183,7 +184,7 @@ class Links:
             self._advance_deadline(path)
 
     def on_refused(
-        self, peer: NodeId, link: LinkId, now: float, reason: str = "connection refused by the peer", sure: bool = False
+        self, peer: NodeId, link: LinkId, now: float, reason: PathReason = REFUSED, sure: bool = False
     ) -> None:
         """Handle a socket error: the peer's address refuses datagrams or is unreachable.
 
@@ -455,7 +456,7 @@ class Links:
         if _snapshot(path) == before:
             return
         if path.up != before[0]:
-            reason = path.reason or "answered"
+            reason = path.reason.text if path.reason else "answered"
             state = "up" if path.up else f"down: {reason}"
             self._log.debug(f"link {path.link} to {path.name} is {state}", peer=peer, link=path.link)
             self.events.append(PathChange(peer, path.link, path.up, reason))
@@ -473,7 +474,7 @@ class Links:
             return
         row = self._reachable | {peer} if chosen.reachable else self._reachable - {peer}
         self._reachable = row
-        reason = path.reason or "answered"
+        reason = path.reason.text if path.reason else "answered"
         refused = not chosen.reachable and path.down_by_refusal
         self._log.debug(
             f"{path.name} is reachable" if chosen.reachable else f"{path.name} is unreachable: {reason}", peer=peer

@@ -23,6 +23,7 @@ from transport.link.events import Address
 from transport.link.mtu import PathMtu
 from transport.link.packets import Ping
 from transport.link.quality import Quality
+from transport.link.reasons import NOT_YET, SILENT, PathCode, PathReason
 from transport.link.restore_detector import RestoreDetector
 from transport.link.trains import TrainCheck
 
@@ -114,7 +115,7 @@ class Path:
         self.quality = Quality()
         self.up = False
         self.since = now
-        self.reason: str | None = "no response yet"
+        self.reason: PathReason | None = NOT_YET
         self.reason_until = NEVER  # when the reason expires unless it is confirmed
         self.down_by_refusal = False  # the path went down because of a refusal
         self.disabled: str | None = None  # the reason why this node cannot use the link
@@ -140,7 +141,7 @@ class Path:
         self._hold = 0.0
         self._refused_at = -NEVER
         self._refused_pinged = False
-        self._refused_reason: str | None = None  # set if the ping that checked a refusal was refused too
+        self._refused_reason: PathReason | None = None  # set if the ping that checked a refusal was refused too
         self._mtu_questioned_at = -NEVER  # when an ICMP message last caused an MTU probe
         self._candidate: Address | None = None
         self._candidate_tries = 0
@@ -168,7 +169,7 @@ class Path:
             if refused is not None:
                 self.reason_until = now + _REASON_LIFE
         if now >= self.reason_until and not self.up:
-            self.reason, self.reason_until = "no response", NEVER
+            self.reason, self.reason_until = SILENT, NEVER
         if now < self._next_ping:
             return []
         return self._ping_targets(now)
@@ -381,7 +382,7 @@ class Path:
         self.mtu.set_address(address)
         self.trains.restart()
 
-    def on_refused(self, reason: str, sure: bool, now: float) -> bool:
+    def on_refused(self, reason: PathReason, sure: bool, now: float) -> bool:
         """Handle a socket error: the peer's address refuses datagrams or is unreachable.
 
         sure: the local kernel has no route. Otherwise the error comes from an ICMP message, which anyone can forge, so
@@ -483,7 +484,7 @@ class Path:
             self._down_at = self._silent_since + self.timing.ping_timeout
         self.mtu.on_path_up()
 
-    def _go_down(self, reason: str, now: float) -> None:
+    def _go_down(self, reason: PathReason, now: float) -> None:
         if not self.up:
             return
         self._lengthen_hold_down(now)
@@ -503,15 +504,11 @@ class Path:
             self._hold = 0.0
         self._hold = min(_HOLD_MAX, max(_HOLD_FIRST, 2 * self._hold))
 
-    def _one_way_reason(self) -> str:
-        return f"{self.name} does not receive this node's packets on link {self.link}"
+    def _one_way_reason(self) -> PathReason:
+        return PathReason(PathCode.ONE_WAY, f"{self.name} does not receive this node's packets on link {self.link}")
 
-    def _silence_reason(self, now: float) -> str:
-        if self.is_receiving(now):
-            if not self.peer_receives:
-                return self._one_way_reason()
-            return f"no response for {self.timing.ping_timeout:.2g} s"
-        return f"nothing received for {now - self.ping_received_at:.2g} s"
+    def _silence_reason(self, now: float) -> PathReason:
+        return self._one_way_reason() if self.is_receiving(now) and not self.peer_receives else SILENT
 
     # ---- configuration
 
@@ -521,12 +518,12 @@ class Path:
             return
         if reason is None:
             self.disabled = None
-            self.reason = "no response yet"
+            self.reason = NOT_YET
             self.since = now
             self.ping_now(now)
             return
-        self._go_down(reason, now)
-        self.disabled = self.reason = reason
+        self.disabled, self.reason = reason, PathReason(PathCode.DISABLED, reason)
+        self._go_down(self.reason, now)
         self.since = now
         self._in_flight.clear()
         self._next_ping = NEVER

@@ -7,8 +7,7 @@ from dataclasses import dataclass
 from transport.ids import LinkId, NodeId
 from transport.link.events import Address, format_address
 from transport.link.path import Path
-
-SINGLE = "a packet filter drops long packets: sending datagrams one by one"
+from transport.link.reasons import SINGLE, PathCode, PathReason
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +23,7 @@ class PathRow:
     mtu:           IP packet size.
     since:         when the state began, on the caller's clock.
     reason:        why the path is not up, or why it is up but carries data slowly or not at all; None if all is well.
+    code:          the kind of that reason.
     """
 
     peer: NodeId
@@ -45,6 +45,7 @@ class PathRow:
     rx_packets: int
     tx_bytes: int
     rx_bytes: int
+    code: PathCode | None = None
 
 
 def make_row(peer: NodeId, path: Path, local: Address | None, active: bool) -> PathRow:
@@ -53,7 +54,7 @@ def make_row(peer: NodeId, path: Path, local: Address | None, active: bool) -> P
     peer:  the node at the other end.
     local: this node's address on the link, or None.
     """
-    quality = path.quality
+    quality, reason = path.quality, _reason(path)
     return PathRow(
         peer=peer,
         name=path.name,
@@ -69,7 +70,8 @@ def make_row(peer: NodeId, path: Path, local: Address | None, active: bool) -> P
         loss=quality.loss,
         mtu=path.mtu.size,
         since=path.since,
-        reason=_reason(path),
+        reason=reason.text if reason else None,
+        code=reason.code if reason else None,
         tx_packets=path.tx_packets,
         rx_packets=path.rx_packets,
         tx_bytes=path.tx_bytes,
@@ -77,7 +79,7 @@ def make_row(peer: NodeId, path: Path, local: Address | None, active: bool) -> P
     )
 
 
-def _reason(path: Path) -> str | None:
+def _reason(path: Path) -> PathReason | None:
     if path.up and path.mtu.blocked:
-        return f"packets of {path.mtu.size} bytes do not get through"
+        return PathReason(PathCode.LARGE_PACKETS_LOST, f"packets of {path.mtu.size} bytes do not get through")
     return SINGLE if path.up and not path.trains.passing else path.reason

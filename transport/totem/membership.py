@@ -513,7 +513,7 @@ class Membership:
             self.views.duplicated = False
         self.views.on_own_change()
         operational = Operational(ctx, self.installed, now)
-        gone = f"; left: {ctx.format_names(left)}" if left else ""
+        gone = f"; gone: {ctx.format_names(left)}" if left else ""
         news = f"; joined: {ctx.format_names(joined)}" if joined else ""
         self._enter(operational, f"operational: ring {ring.ring_id} with {ctx.format_names(members)}{news}{gone}")
         self.merging.on_installed(members, not joined and not left, now)

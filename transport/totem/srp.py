@@ -150,6 +150,11 @@ class Srp:
         outside = membership.may_hold_down and node not in membership.members
         return membership.hold_downs.seconds(node) if outside else 0.0
 
+    def has_left(self, node: NodeId) -> bool:
+        """Return True if the node's last known process has announced its departure, so it has not failed."""
+        view = self._membership.views.table.get(node)
+        return view is not None and view.left
+
     def held_down_until(self, node: NodeId) -> float | None:
         """Return the time until which this ring does not admit a node that keeps failing, or None."""
         membership = self._membership

@@ -8,6 +8,7 @@ from rich.table import Table
 from rich.text import Text
 
 from clusterd.cli.doctor.finding import SKIPPED, Finding
+from clusterd.cli.output import format_since
 from clusterd.handlers.problems import CHECK_TITLES
 
 
@@ -16,7 +17,8 @@ def findings(rows: Iterable[tuple[str, Finding]]) -> Table:
     grid = Table.grid(padding=(0, 2, 0, 0))
     colors = {"ok": "green", "warning": "yellow", "problem": "bold red"}
     for title, found in _join_skipped([(CHECK_TITLES.get(name, name), found) for name, found in rows]):
-        grid.add_row(Text(found.state or "-", colors.get(found.state or "", "dim")), title, Text(found.message))
+        message = Text.assemble(found.message, (format_since(found.since), "dim"))
+        grid.add_row(Text(found.state or "-", colors.get(found.state or "", "dim")), title, message)
         if found.advice:
             grid.add_row("", "", Text(f"> {found.advice}", "bold"))
     return grid

@@ -127,7 +127,8 @@ def _render(answer: Programs, problems: list[Problem]) -> RenderableType:
     from clusterd.cli import render
     from clusterd.cli.output import printable
 
-    parts: list[RenderableType] = [render.problems(problems), Text("")] if problems else []
+    undated: list[Problem] = [{**one, "since": 0.0} for one in problems]  # most times are those of this command
+    parts: list[RenderableType] = [render.problems(undated), Text("")] if problems else []
     if not answer["connected"]:
         return Group(*parts, Text("No program for corosync or pmxcfs is connected to this node."))
     table = render.new_table(("Program", "left"), ("Pid", "right"), ("Services", "left"), ("Group", "left"))

@@ -298,6 +298,7 @@ class Link(TypedDict):
     active: whether this path is currently used for data.
     loss:   fraction of packets lost, from 0 to 1.
     since:  Unix time when the current state began.
+    reason_code: the kind of `reason`, for programs (docs/problems.md). Older daemons omit it.
     """
 
     peer: int
@@ -314,6 +315,7 @@ class Link(TypedDict):
     mtu: int | None
     since: float
     reason: str | None
+    reason_code: NotRequired[str | None]
     tx_packets: int
     rx_packets: int
     tx_bytes: int

@@ -11,6 +11,7 @@ from rich.console import Console
 
 from clusterd.cli import render
 from clusterd.cli.lab.render import lab
+from clusterd.cli.output import format_moment
 from tests.clusterd.fake import FakeBackend
 
 
@@ -136,7 +137,14 @@ def test_links_with_reason_of_failure():
     text = drawn(render.links(answer))
     assert max(len(line.rstrip()) for line in text.splitlines()) <= 80
     assert in_order(
-        text, "2 n2", "up", "*", "3 n3", "down", "Link 0 to n3 is down: no pong for 0.3 s", "0 not authentic"
+        text,
+        "2 n2",
+        "up",
+        "*",
+        "3 n3",
+        "down",
+        f"Link 0 to n3 is down since {format_moment(answer['links'][2]['since'])}: no pong",
+        "0 not authentic",
     )
 
 

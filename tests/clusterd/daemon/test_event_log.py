@@ -42,7 +42,7 @@ class Told:
         self.events: list[Any] = []
         self.store = SimpleNamespace(state="syncing", writable=False, reason="", revision=0, alarm=False)
         self.paths = [
-            SimpleNamespace(peer=peer, name=f"hp{peer}", link=link, state="down", reason="no response for 0.3 s")
+            SimpleNamespace(peer=peer, name=f"hp{peer}", link=link, state="down", reason="no response")
             for peer in (2, 3)
             for link in (0, 1)
         ]
@@ -189,8 +189,8 @@ def test_a_reboot_of_another_node_is_four_lines(reported: Told):
     reported.ring(hp1=1, hp2=1, hp3=2)
     reported.time_passes()
     assert reported.log.said == [
-        "membership: hp3 left; still quorate: 2 of 3 votes needed, 2 present",
-        "hp3 is unreachable: no response for 0.3 s",
+        "membership: hp3 stopped responding; still quorate: 2 of 3 votes needed, 2 present",
+        "hp3 is unreachable: no response",
         "membership: hp3 joined; still quorate: 2 of 3 votes needed, 3 present",
         "hp3 is reachable again",
     ]
@@ -205,7 +205,7 @@ def test_a_failed_network_is_one_line_for_all_nodes(reported: Told):
     reported.set_paths("up", (2, 1), (3, 1))
     reported.time_passes()
     assert reported.log.said == [
-        "link 1 to hp2, hp3 is down: no response for 0.3 s",
+        "link 1 to hp2, hp3 is down: no response",
         "link 1 to hp2, hp3 is up",
     ]
 
@@ -217,7 +217,7 @@ def test_an_isolated_node_logs_one_line_about_the_others(reported: Told):
     reported.time_passes()
     reported.set_paths("up", *ALL)
     reported.time_passes()
-    assert reported.log.said == ["hp2, hp3 are unreachable: no response for 0.3 s", "hp2, hp3 are reachable again"]
+    assert reported.log.said == ["hp2, hp3 are unreachable: no response", "hp2, hp3 are reachable again"]
 
 
 def test_a_node_that_returns_without_one_of_its_links_is_logged_with_that_link(reported: Told):
@@ -227,7 +227,7 @@ def test_a_node_that_returns_without_one_of_its_links_is_logged_with_that_link(r
     reported.time_passes()
     reported.set_paths("up", (3, 0))
     reported.time_passes()
-    assert reported.log.said[1:] == ["hp3 is reachable again", "link 1 to hp3 is down: no response for 0.3 s"]
+    assert reported.log.said[1:] == ["hp3 is reachable again", "link 1 to hp3 is down: no response"]
 
 
 def test_a_short_interruption_of_a_link_is_not_logged(reported: Told):
@@ -244,7 +244,7 @@ def test_a_node_that_fails_right_after_its_start_is_logged(reported: Told):
     reported.set_paths("up", *ALL)
     reported.set_paths("down", (3, 0), (3, 1))
     reported.time_passes()
-    assert reported.log.said == ["hp3 is unreachable: no response for 0.3 s"]
+    assert reported.log.said == ["hp3 is unreachable: no response"]
 
 
 def test_a_new_link_is_logged_when_it_works(reported: Told):

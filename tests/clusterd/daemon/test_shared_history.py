@@ -46,7 +46,8 @@ class Nodes:
     def __init__(self) -> None:
         self.clock = Clock()
         self.written: list[str] = []
-        self.last_quorum: dict[int, str] = {}
+        self.last_quorum: dict[int, bool] = {}
+        self.leaving = frozenset({1, 2, 3})
         self.incarnations = {1: 1, 2: 1, 3: 1}
         self.histories = {node: self._start(node) for node in (1, 2, 3)}
 
@@ -56,9 +57,9 @@ class Nodes:
         def write(kind: LogKind, text: str, warn: bool) -> None:
             self.written.append(f"hp{node}: {text}")
             if kind == "quorum":
-                self.last_quorum[node] = text
+                self.last_quorum[node] = warn
 
-        return RingHistory(lambda: config, lambda: self.last_quorum.get(node, ""), write, self.clock.later)
+        return RingHistory(lambda: config, lambda: self.last_quorum.get(node), write, self.clock.later)
 
     def restart(self, node: int) -> None:
         self.incarnations[node] += 1
@@ -70,7 +71,9 @@ class Nodes:
         for ring in rings:
             members = {node: self.incarnations[node] for node in ring}
             for node in ring:
-                self.histories[node].on_state(RingState(members, len(ring) > 1, f"{len(ring)} of 3 votes"))
+                self.histories[node].on_state(
+                    RingState(members, len(ring) > 1, f"{len(ring)} of 3 votes", self.leaving)
+                )
         self.clock.run(seconds)
         return self.written
 
@@ -121,7 +124,7 @@ def test_other_nodes_are_not_missing_right_after_a_start():
 def test_a_single_host_does_not_count_nodes():
     clock, written = Clock(), list[str]()
     config: Any = SimpleNamespace(me=1, votes={1: 1}, name_of="hp{}".format)
-    history = RingHistory(lambda: config, lambda: "", lambda kind, text, warn: written.append(text), clock.later)
+    history = RingHistory(lambda: config, lambda: None, lambda kind, text, warn: written.append(text), clock.later)
     history.on_state(RingState({1: 1}, True, "1 of 1 votes"))
     clock.run(STARTING)
     assert written == ["hp1 started", "quorate: 1 of 1 votes"]
@@ -133,6 +136,13 @@ def test_an_unstable_cluster_does_not_displace_older_entries(nodes: Nodes):
     for _ in range(900):
         written += len(nodes.rings((1, 2), seconds=2.0)) + len(nodes.rings((1, 2, 3), seconds=2.0))
     assert MAX_RECENT / 2 < written <= MAX_RECENT + 3600 / UNSTABLE
+
+
+def test_a_node_that_did_not_announce_its_departure_has_not_left():
+    nodes = Nodes()
+    nodes.rings((1, 2, 3))
+    nodes.leaving = frozenset({2})
+    assert nodes.rings((1,))[0] == "hp1: hp2 left, hp3 stopped responding: 1 of 3 nodes is present"
 
 
 class Paths:
@@ -148,11 +158,11 @@ class Paths:
         }
         self.start()
 
-    def start(self, last_report: str = "") -> list[str]:
+    def start(self, was_warning: bool | None = None) -> list[str]:
         """Start the daemon, and return what was written within some seconds."""
         rows: Any = lambda: list(self.rows.values())  # noqa: E731
         write: Any = lambda kind, text, warn: self.written.append(text)  # noqa: E731
-        self.history = LinkHistory(rows, lambda: last_report, write, self.clock.later)
+        self.history = LinkHistory(rows, lambda: was_warning, write, self.clock.later)
         return self.set("up")
 
     def set(self, state: str, *paths: tuple[int, int]) -> list[str]:
@@ -183,10 +193,8 @@ def test_links_to_a_stopped_host_are_not_reported():
 def test_links_that_were_repaired_by_a_restart_are_reported():
     """For example, after an administrator has replaced a network card."""
     paths = Paths()
-    assert paths.start("link 1 to hp2, hp3 is down: no response") == ["all links to the connected nodes are up again"]
-    assert (
-        paths.start("all links to the connected nodes are up again") == paths.start("link 1 to hp2 is up again") == []
-    )
+    assert paths.start(was_warning=True) == ["all links to the connected nodes are up again"]
+    assert paths.start(was_warning=False) == []
 
 
 class Store:
@@ -195,17 +203,17 @@ class Store:
     def __init__(self) -> None:
         self.clock = Clock()
         self.written: list[str] = []
+        self.warned: bool | None = None
         self.status: Any = SimpleNamespace(alarm=False)
         self.start()
 
     def start(self) -> None:
         """Start the daemon, which knows only what is in the cluster log."""
-        self.history = StoreHistory(
-            lambda: self.status,
-            lambda: self.written[-1] if self.written else "",
-            lambda kind, text, warn: self.written.append(text),
-            self.clock.later,
-        )
+        self.history = StoreHistory(lambda: self.status, lambda: self.warned, self._write, self.clock.later)
+
+    def _write(self, kind: LogKind, text: str, warn: bool) -> None:
+        self.written.append(text)
+        self.warned = warn
 
     def set(self, state: str, reason: str = "") -> None:
         self.status.state, self.status.writable, self.status.reason = state, not reason, reason

@@ -13,6 +13,8 @@ from clusterd.handlers.problems import FailedLink, NodeReport
 from tests.clusterd.fake import FakeBackend
 from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster, MemoryHost, config_text
+from transport.link.reasons import PathCode
+from transport.link.status import PathRow
 
 
 def name(node: int) -> str:
@@ -97,19 +99,40 @@ def test_members_that_cannot_read_the_files():
     )
 
 
+def path_to_n3(code: PathCode, reason: str) -> PathRow:
+    return PathRow(3, "n3", 0, None, "", "down", False, 1, None, None, None, 0.0, 1500, 0.0, reason, 0, 0, 0, 0, code)
+
+
+@pytest.mark.parametrize(
+    "code, text, fix",
+    [
+        (PathCode.REFUSED, "n3 answers, but clusterd is not running there", "on n3: clusterctl start"),
+        (PathCode.SILENT, "n3 is offline: any words", "Switch it on; if it is on, on n3: clusterctl doctor"),
+        (PathCode.ONE_WAY, "n3 is offline: n3 does not receive n1's packets on link 0", "on n3: clusterctl doctor"),
+        (PathCode.WRONG_KEY, "n3 is offline: n3 and n1 use different cluster keys", "Copy authkey from a member"),
+    ],
+)
+def test_the_code_of_a_path_decides_what_helps(code: PathCode, text: str, fix: str):
+    backend = FakeBackend()
+    backend.members = [1, 2]
+    (found,) = problems.quorum_problems(backend.status(), {3: path_to_n3(code, "any words")})
+    assert found["text"] == text and (found["fix"] or "").startswith(fix)
+
+
 def test_offline_nodes():
     """An offline node is an error only if the others have lost their quorum."""
     backend = FakeBackend()
     assert problems.quorum_problems(backend.status(), {}) == []
     backend.members = [1, 2]
-    (found,) = problems.quorum_problems(backend.status(), {3: "refused: no process is listening on that port"})
-    assert (found["severity"], found["node"], found["fix"]) == ("warning", 3, "on n3: clusterctl start")
-    assert found["text"] == "n3 answers, but clusterd is not running there"
+    (found,) = problems.quorum_problems(backend.status(), {})
+    assert (found["severity"], found["node"], found["code"]) == ("warning", 3, "node_offline")
     status = backend.status()
     status["nodes"][2]["reason"] = "keeps failing: may rejoin once stable for 4 s"
     held = "(keeps failing: may rejoin once stable for 4 s)"
     assert texts(problems.quorum_problems(status, {})) == [f"n3 is offline {held}"]
-    assert texts(problems.quorum_problems(status, {3: "no response"})) == [f"n3 is offline: no response {held}"]
+    assert texts(problems.quorum_problems(status, {3: path_to_n3(PathCode.SILENT, "no response")})) == [
+        f"n3 is offline: no response {held}"
+    ]
     backend.members, backend.quorate = [1], False
     assert [one["severity"] for one in problems.quorum_problems(backend.status(), {})] == ["error", "error"]
 
@@ -230,7 +253,7 @@ def test_all_nodes_show_a_failed_link():
     seconds(4)
     shown = [texts(view.status()["problems"]) for view in views.values()]
     assert shown[0] == shown[1] == shown[2]
-    assert len(shown[2]) == 1 and shown[2][0].startswith("link 1 between n1 and n2 is down: ")
+    assert len(shown[2]) == 1 and shown[2][0] == "link 1 between n1 and n2 is down: no response"
     memory.cut_links = set()
     seconds(4)
     assert views[3].status()["problems"] == []

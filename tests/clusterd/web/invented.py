@@ -74,7 +74,7 @@ class InventedCluster(FakeBackend):
             "state": "down" if down else "up",
             "active": not down and link == 0,
             "latency_s": None if down else 0.00018 + 0.00002 * (peer % 5) + 0.0003 * link,
-            "reason": "no response for 0.3 s" if down else None,
+            "reason": "no response" if down else None,
             "since": self.began - (312 if down else 93_000 + peer),
             "loss": 0.01 if peer == 3 and link == 1 else 0.0,
         }
@@ -92,7 +92,13 @@ class InventedCluster(FakeBackend):
         away = [node for node in range(1, self.count + 1) if node not in self.members]
         make = warning if self.quorate else error
         problems = [
-            make("quorum", node, f"hp{node} is offline: no response for 0.3 s", f"on hp{node}: clusterctl start")
+            make(
+                "quorum",
+                node,
+                f"hp{node} is offline: no response",
+                f"on hp{node}: clusterctl start",
+                code="node_offline",
+            )
             for node in away[:5]
         ]
         if self.state == "problem":
@@ -100,7 +106,7 @@ class InventedCluster(FakeBackend):
                 warning(
                     "links",
                     None,
-                    f"link 1 between hp1 and hp{self.count} is down: no response for 0.3 s",
+                    f"link 1 between hp1 and hp{self.count} is down: no response",
                     "clusterctl check-network",
                     code="link_down",
                     since=1e9,
@@ -162,7 +168,7 @@ class InventedCluster(FakeBackend):
         events = [
             (95, "hp1", "clusterctl", 6, "added hp3 (by admin)", "admin", "admin"),
             (92, "hp1", "clusterd/membership", 6, "hp3 joined: all nodes are present", "membership", "root@pam"),
-            (91, "hp2", "clusterd/link", 4, f"link 1 to {last} is down: no response for 0.3 s", "link", "root@pam"),
+            (91, "hp2", "clusterd/link", 4, f"link 1 to {last} is down: no response", "link", "root@pam"),
             (90, "hp2", "clusterd/link", 6, f"link 1 to {last} is up after 42 s", "link", "root@pam"),
             (30, "hp3", "clusterctl", 6, "changed datacenter.cfg (by anna)", "admin", "anna"),
             (

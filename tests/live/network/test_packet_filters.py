@@ -21,7 +21,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.networks import clusterctl_inside, connect, enter_namespace, namespaces, run_inside
 from tests.harness.waiting import wait_until
 from transport.io.udp import Datagram, UdpSockets
-from transport.link.status import SINGLE
+from transport.link.reasons import SINGLE
 
 pytestmark = [
     pytest.mark.full,
@@ -53,7 +53,9 @@ def test_writes_and_changes_continue_when_long_packets_are_dropped(tmp_path: Pat
                     with cluster.client(node) as client:
                         client.put(f"file-{node}", bytes([turn]) * 100_000)
             wait_until(
-                lambda: SINGLE in {link["reason"] for node in (1, 2, 3) for link in cluster.links(node)["links"]},
+                lambda: (
+                    SINGLE.code in {link["reason_code"] for node in (1, 2, 3) for link in cluster.links(node)["links"]}
+                ),
                 "the reason",
             )
             assert cluster.ring() == ring

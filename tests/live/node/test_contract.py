@@ -278,7 +278,7 @@ def test_problems_of_all_nodes(cluster: Cluster) -> None:
     wait_until(lambda: found(1) == [], "no problem")
     assert cluster.status(1)["verdict"] == "Quorate: 3 of 3 votes, 2 needed. Any one node may fail."
     cluster.cut("2", "3", link=1)
-    wait_until(lambda: found(1) == ["link 1 between n2 and n3 is down: no response for 0.3 s"], "the problem")
+    wait_until(lambda: found(1) == ["link 1 between n2 and n3 is down: no response"], "the problem")
     rows = cluster.ctl(1, "doctor")[1]["checks"]
     assert [row["state"] for row in rows if row["name"] == "links"] == ["warning"]
     cluster.heal()

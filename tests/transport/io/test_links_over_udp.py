@@ -66,7 +66,7 @@ class Host:
             if trouble.kind == "too_big":
                 self.links.on_too_big(peer, trouble.link, trouble.size, now, trouble.sure)
             else:
-                self.links.on_refused(peer, trouble.link, now, trouble.reason, trouble.sure)
+                self.links.on_refused(peer, trouble.link, now, trouble.path_reason, trouble.sure)
         self.pump()
 
     def pump(self) -> None:

@@ -11,6 +11,7 @@ from transport.events import Beat, PathChange
 from transport.ids import NO_RING
 from transport.link.events import ReachabilityChange
 from transport.link.packets import Ping, Pong
+from transport.link.reasons import REFUSED, PathCode, PathReason
 
 INTERVAL, TIMEOUT = 0.100, 0.300  # LinkConfig's defaults
 
@@ -151,7 +152,7 @@ def test_a_peer_is_unreachable_when_its_last_path_is_down() -> None:
     net.lost = lambda sender, receiver, link: 3 in (sender, receiver)
     net.run(1.0)
     (_, change) = net.events_of(1, ReachabilityChange)[-1]
-    assert change == ReachabilityChange(3, False, "no response for 0.3 s", False, frozenset({2}))
+    assert change == ReachabilityChange(3, False, "no response", False, frozenset({2}))
     assert net.links[1].reachable() == {2}
 
 
@@ -161,10 +162,10 @@ def test_a_refusal_confirmed_by_a_ping_is_down_soon() -> None:
     links = net.links[1]
     net.paused = {2}
     start = net.now
-    links.on_refused(2, 0, net.now, "refused: no process is listening on that port")
+    links.on_refused(2, 0, net.now, REFUSED)
     assert net.up(1, 2, 0)
     net.run(0.001)
-    links.on_refused(2, 0, net.now, "refused: no process is listening on that port")
+    links.on_refused(2, 0, net.now, REFUSED)
     net.run(0.05)
     (when, change) = net.events_of(1, ReachabilityChange)[-1]
     assert not net.up(1, 2, 0) and when - start < 0.03
@@ -177,7 +178,7 @@ def test_an_outdated_reason_is_replaced() -> None:
     net.paused = {2}
     refused = "refused: no process is listening on that port"
     for _ in range(8):
-        net.links[1].on_refused(2, 0, net.now, refused)
+        net.links[1].on_refused(2, 0, net.now, REFUSED)
         net.run(1.0)
     assert net.links[1].path_rows()[0].reason == refused
     net.run(5.0)
@@ -218,7 +219,9 @@ def test_a_flood_of_forged_refusals_cuts_no_path_and_costs_few_pings() -> None:
 def test_a_missing_route_takes_the_path_down_at_once() -> None:
     """A path goes down at once if the local kernel has no route."""
     net = up_net()
-    net.links[1].on_refused(2, 0, net.now, "unreachable: network is unreachable", sure=True)
+    net.links[1].on_refused(
+        2, 0, net.now, PathReason(PathCode.UNREACHABLE, "unreachable: network is unreachable"), sure=True
+    )
     assert net.row(1, 2, 0).reason == "unreachable: network is unreachable"
     assert net.links[1].route(2, True) == []
 

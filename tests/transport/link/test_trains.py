@@ -10,7 +10,7 @@ from tests.transport.link.net import Net, up_net
 from transport.ids import LinkId, NodeId
 from transport.link.events import ReachabilityChange
 from transport.link.links import OVERHEAD_SESSION
-from transport.link.status import SINGLE
+from transport.link.reasons import SINGLE
 from transport.link.trains import MAX_BYTES, MAX_PER_MINUTE, RETRY_INTERVAL, MergeCheck, split_trains, train_length
 
 
@@ -96,7 +96,7 @@ def test_a_path_that_drops_trains_sends_datagrams_one_by_one() -> None:
     net.run(0.6)
     assert not net.links[1].carries_trains(2, 0)
     row = net.row(1, 2, 0)
-    assert (row.state, row.reason) == ("up", SINGLE)
+    assert (row.state, row.code, row.reason) == ("up", *SINGLE)
 
 
 def test_trains_are_tried_again_once_a_minute() -> None:

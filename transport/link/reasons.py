@@ -1,0 +1,33 @@
+"""Defines why a path is down or impaired: a code for programs, and a sentence for people."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+
+class PathCode(StrEnum):
+    """The kind of trouble on a path. `clusterctl links --json` shows these values, so they never change."""
+
+    SILENT = "silent"
+    ONE_WAY = "one_way"  # the peer's packets arrive, but it receives none
+    REFUSED = "refused"  # the peer's host reports that no process listens on the port
+    UNREACHABLE = "unreachable"  # a router or this host's kernel reports that there is no way
+    DISABLED = "disabled"  # this node cannot use its own address
+    WRONG_KEY = "wrong_key"
+    WRONG_IDENTITY = "wrong_identity"
+    LARGE_PACKETS_LOST = "large_packets_lost"  # the path is up
+    TRAINS_FILTERED = "trains_filtered"  # the path is up
+
+
+class PathReason(NamedTuple):
+    """The trouble on a path. text: stays true as long as the trouble lasts, so it contains no duration."""
+
+    code: PathCode
+    text: str
+
+
+NOT_YET = PathReason(PathCode.SILENT, "no response yet")
+SILENT = PathReason(PathCode.SILENT, "no response")
+REFUSED = PathReason(PathCode.REFUSED, "refused: no process is listening on that port")
+SINGLE = PathReason(PathCode.TRAINS_FILTERED, "a packet filter drops long packets: sending datagrams one by one")
