@@ -83,6 +83,7 @@ class Electorate:
         self._removed: frozenset[NodeId] = frozenset()  # nodes still in the ring, but no longer in the configuration
         self._ahead = False  # our configuration is newer than the active one
         self._older: frozenset[NodeId] = frozenset()  # members that had an older configuration at the last barrier
+        self._newer: frozenset[NodeId] = frozenset()  # members whose configuration this node has yet to receive
         self._counting = False  # True while the members' reports from a barrier are being counted
         self._recalculate()
 
@@ -156,7 +157,7 @@ class Electorate:
                 self.rows[node].state = State.DEAD
         self._forget_shared_votes()  # they were for the previous ring
         self.previous, self.members = self.members, members
-        self._removed = self._older = frozenset()
+        self._removed = self._older = self._newer = frozenset()
         self._ahead = False
         if not self.last_man_standing:
             return False
@@ -201,7 +202,9 @@ class Electorate:
             infos = {n: i if n in newest else replace(i, flags=i.flags & ~Flag.QUORATE) for n, i in infos.items()}
             self._ahead = ahead
             if behind:
+                self._newer = frozenset(newest)
                 self._adopt_newer([infos[node] for node in sorted(newest) if node in infos])
+                infos[self.me] = replace(infos[self.me], expected=self.own.expected)
             elif not ahead:  # members with an older configuration report the votes listed there
                 self._older = frozenset(infos.keys() - set(newest))
                 listed = self.options.votes
@@ -369,9 +372,12 @@ class Electorate:
         if (removed or first or fewer) and expected and not late:
             # Every member does this at the same point in the message order. A separate message could arrive too late.
             self.on_expected(expected, configured=True)
-        elif late and expected and self.options.tracks_expected:
-            self.highest_expected = expected  # as on the members that applied the configuration in time
+        elif late and expected:  # as on the members that applied the configuration in time
+            self.barrier = expected
+            self.highest_expected = expected if self.options.tracks_expected else 0
         self._clear_newcomer_if_counted()  # now, because the next report must contain the right newcomer
+        if late:
+            self._drop_older_numbers()
         return expected
 
     def _first_votes(self, options: QuorumOptions) -> set[NodeId]:
@@ -385,16 +391,22 @@ class Electorate:
             self.rows[node].votes = max(self.rows[node].votes, options.votes[node])
         return found
 
-    def adopt_configured_expected(self) -> None:
-        """Raise expected votes to the configured number after this node has received a configuration late.
+    def _drop_older_numbers(self) -> None:
+        """Replace all numbers that stem from an older configuration, after this node has received a newer one late.
 
-        Call this only if the node is not quorate. A node may have been removed while this one was away, so expected
-        votes are capped at the listed votes, unless expected_votes_tracking has seen a higher number.
+        Votes may have been removed in the meantime. So expected votes are capped at the listed votes, unless a quorate
+        member with that configuration expects more, or expected_votes_tracking has seen more.
         """
-        expected, most = max(self.own.expected, configured_expected(self.options, self.newcomer)), self._most_listed
-        if expected > most and not (self.options.tracks_expected and self.highest_expected > most):
-            expected, self.quorum = most, 0
-        self.own.expected = expected
+        newer, self._newer = self._newer, frozenset()
+        reported = [row.expected for node, row in self.rows.items() if node in newer and row.flags & Flag.QUORATE]
+        most = max(self._most_listed, self.highest_expected, *reported)
+        if not self.quorate:
+            self.own.expected = max(self.own.expected, configured_expected(self.options, self.newcomer))
+        for node, row in self.rows.items():
+            row.expected = min(row.expected, most)
+            if node not in newer:
+                row.votes = self.options.votes.get(node, row.votes)
+        self.quorum = 0
 
     @property
     def _most_listed(self) -> int:
@@ -427,7 +439,8 @@ class Electorate:
 
     def _recalculate(self, decrease: bool = False, forced: int = 0) -> None:
         votes = sum(self.present.values()) + self.cast_votes
-        self.own.expected = max(self.own.expected, votes)
+        if not self._newer:  # otherwise the sum mixes two configurations
+            self.own.expected = max(self.own.expected, votes)
         if self.options.tracks_expected:
             self.highest_expected = max(self.highest_expected, self.own.expected)
         if forced:

@@ -372,8 +372,6 @@ class Votequorum(Service):
         votes_differ = votes != e.options.votes.get(self.me, e.own.votes)
         value = e.configure(options, late)
         if late:
-            if not e.quorate:
-                e.adopt_configured_expected()
             value = 0
         # Members apply a new T_excl at different times. Until all have reported it, the shorter value is safe.
         self._lease.t_excl = min(self._lease.t_excl, options.t_excl)

@@ -132,6 +132,15 @@ MUTANTS: list[Mutant] = [
         harness="test:quorum/test_downscaling.py",
     ),
     Mutant(
+        "older-numbers-outlive-their-list",
+        ELECTORATE,
+        "            row.expected = min(row.expected, most)\n",
+        "            self.own.expected = min(self.own.expected, most)\n",
+        "L1",
+        "A node that receives a configuration late keeps the votes that it expected of others under the older one.",
+        harness="story:test_a_node_catches_up_in_a_ring_without_quorum",
+    ),
+    Mutant(
         "threshold-goes-down",
         ELECTORATE,
         "            floor=0 if decrease else self.quorum,\n",

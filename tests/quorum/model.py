@@ -83,6 +83,7 @@ class ModelNode:
     half_heard: bool = False  # while the reports of a barrier are applied: loss of quorum is judged after the last one
     ahead: bool = False  # this node had a newer configuration at the last barrier
     outdated: set[int] = field(default_factory=set)  # members with an older configuration at that barrier
+    newer: set[int] = field(default_factory=set)  # members with a newer one, until this node has received it
     dismissed: set[int] = field(default_factory=set)  # still in the ring, but removed from the configuration
 
     def __post_init__(self) -> None:
@@ -132,7 +133,8 @@ class ModelNode:
         here = self.in_state_member()
         mine = self.table[self.me]
         votes = sum(self.table[n].votes for n in here)
-        mine.expected = max(mine.expected, votes + (self.device_votes if self.is_cast() else 0))
+        if not self.newer:
+            mine.expected = max(mine.expected, votes + (self.device_votes if self.is_cast() else 0))
         if self.tracking and mine.expected > self.tracked:
             self.tracked = mine.expected
         if forced and self.options.allow_downscale:
@@ -202,7 +204,7 @@ class ModelNode:
             if many or few:
                 self.timer = True
         self.previous, self.members = self.members, members
-        self.dismissed, self.outdated = set(), set()
+        self.dismissed, self.outdated, self.newer = set(), set(), set()
         self.ahead = False
         self.cast = self.shared = False
         self._forget_shared_votes()
@@ -275,7 +277,9 @@ class ModelNode:
                 self.outdated = set() if ahead else set(others)
                 infos |= {n: replace(infos[n], votes=self.options.votes.get(n, infos[n].votes)) for n in others}
             if not ahead and self.me not in newest:
+                self.newer = set(newest)
                 self._learn_from([infos[n] for n in sorted(newest) if n in infos])
+                infos[self.me] = replace(infos[self.me], expected=self.table[self.me].expected)
         self.half_heard = True
         for n in sorted(infos):
             self.nodeinfo(n, infos[n])
@@ -385,18 +389,15 @@ class ModelNode:
             value = self._no_longer_there(old.votes, options.votes, value)
         elif value < expected_before and not self.tracking and mine.expected < value:
             value = 0  # "a smaller cluster never expects more votes than it did"
-        if late and value and self.tracking:
-            self.tracked = value
+        if late and value:
+            self.floor, self.tracked = value, value if self.tracking else 0
         value = 0 if late else value
         self._dismiss({n for n in old.votes if n in self.members and n not in options.votes}, value)
         self._give_first_votes(old, value, late)
         if fewer and value:
             self.set_expected(value, configured=True)
-        if late and not self.quorate:
-            mine.expected = max(mine.expected, self._configured(self.newcomer))
-            bound = self.tracked if self.tracking else 0
-            if mine.expected > self._listed() >= bound:
-                mine.expected, self.quorum = self._listed(), 0
+        if late:
+            self._catch_up()
         if not options.device:
             self.registered = self.alive = self.cast = self.master = self.shared = False
             self._forget_shared_votes()
@@ -405,6 +406,20 @@ class ModelNode:
         if not value and own_after == own_before:
             return None
         return value, own_after if own_after != own_before else mine.votes
+
+    def _catch_up(self) -> None:
+        """Keep no number of the older configuration: neither votes, nor expected votes, nor the threshold."""
+        mine, bound = self.table[self.me], max(self._listed(), self.tracked)
+        if not self.quorate:
+            mine.expected = max(mine.expected, self._configured(self.newcomer))
+        for n, entry in self.table.items():
+            if n not in self.newer:
+                entry.votes = self.options.votes.get(n, entry.votes)
+            elif entry.said is not None and entry.said.quorate:
+                bound = max(bound, entry.expected)
+        for entry in self.table.values():
+            entry.expected = min(entry.expected, bound)
+        self.quorum, self.newer = 0, set()
 
     def _listed(self) -> int:
         """Return the highest possible number of votes."""

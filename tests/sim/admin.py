@@ -425,6 +425,12 @@ class Administrator:
         draft.quorum.items += Draft(self._recipe.text, 0).quorum.sections("device")
         return self._propose(host, draft, "device-votes")
 
+    def set_votes(self, host: SimulatedHost, node: NodeId, votes: int) -> Change:
+        """Change the votes of a node in the configuration."""
+        draft = self._draft(host)
+        draft.nodes[node].set("quorum_votes", str(votes))
+        return self._propose(host, draft, "votes")
+
     def add_node(self, host: SimulatedHost, node: NodeId) -> Change:
         """List `node` on `host`. Once the change is active, copy its files and start it."""
         draft = self._draft(host)

@@ -60,6 +60,7 @@ class Cluster:
         self.verdicts = verdicts.Verdicts(
             lambda: clock.now,
             plan.settings.have_same_numbers and not plan.moving and not any(a.kind == "option" for a in plan.actions),
+            by_list=plan.by_votes,
         )
         recipe = self.recipe = SharedSetup(plan, random)
         self.administrator = Administrator(

@@ -40,12 +40,14 @@ class Verdicts:
 
     now:      returns the true virtual time.
     alike:    no option lets members of one ring count differently.
+    by_list:  neither an option nor an operator changes the votes that the configuration requires.
     judged:   comparisons of a node with its model.
     barriers: rings whose members were compared with each other.
     """
 
     now: Callable[[], float]
     alike: bool = False
+    by_list: bool = False
     judged: int = 0
     barriers: int = 0
     _words: dict[RingId, tuple[NodeId, dict[NodeId, bytes], frozenset[NodeId]]] = field(default_factory=dict)
@@ -294,6 +296,15 @@ class Follower:
             self._device, self._device_due = inf, False
         if configured is not None:
             self._multicasts.append(Configured(*configured))
+        if late and self._run.by_list and not self._syncing:
+            self._check_threshold(options)
+
+    def _check_threshold(self, options: QuorumOptions) -> None:
+        """Check, without the model, that a node which has caught up needs at most a majority of the listed votes."""
+        listed = max(options.expected_votes, sum(options.votes.values()) + options.votes_of_device)
+        needed = self._view().verdict.quorum
+        if needed > listed // 2 + 1:
+            self._fail("L1", f"needs {needed} votes, although its new configuration lists only {listed}")
 
     def _handle_timeout(self, now: float) -> None:
         self._now = now

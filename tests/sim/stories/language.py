@@ -292,6 +292,10 @@ class StoryCluster(Queries):
         for node in nodes:
             self._request(node, lambda running, now: running.request_level(now))
 
+    def set_votes(self, node: NodeId, votes: int, at: NodeId) -> None:
+        """Change the votes of `node`, reload on node `at`, and wait until the change is active there."""
+        self._wait_done(self.stage.administrator.set_votes(self._host(at), node, votes))
+
     def unplug(self, *nodes: NodeId) -> None:
         """Cut nodes off from the network that `move` changes to."""
         links = self.stage.plan.links

@@ -227,3 +227,24 @@ def test_all_others_restart_with_an_edited_shorter_token(story: Story) -> None:
     s.start(1, 2)
     s.until(lambda: s.quorate() == {1, 2}, "a quorate ring of 1 and 2")
     s.give_address(3)
+
+
+def test_a_node_catches_up_in_a_ring_without_quorum(story: Story) -> None:
+    """A node that receives a configuration with fewer votes keeps no number of its older one (L1).
+
+    Node 3 receives it from node 2, and neither has a vote any more. Both are quorate once node 1 returns.
+    """
+    s = story(3, administered=("votes",))
+    s.formed()
+    for node in (3, 2):
+        s.set_votes(node, 0, at=1)
+        s.run(0.5)
+        s.leave(node)
+        s.settled(range(1, node))
+        s.ready(1)
+    s.leave(1)
+    s.run(0.5)
+    s.start(2, 3)
+    s.settled([2, 3])
+    s.run(0.5)
+    s.formed(1)
