@@ -32,7 +32,7 @@ from quorum.messages import Flag, NodeInfo
 from quorum.node_table import Device, Row, State
 from quorum.options import QuorumOptions, configured_expected, runtime_options
 from quorum.votes import threshold, tie_breaker
-from transport.core import Log
+from transport.core import Log, SilentLog
 from transport.ids import NodeId
 
 
@@ -143,6 +143,16 @@ class Electorate:
         flags = self._own_flags() | (Flag.LEAVING if leaving else Flag.NONE)
         name = self.device.name if self.device.registered else ""
         return NodeInfo(self.own.votes, self.own.expected, flags, self.newcomer, self.device_votes, name)
+
+    def copy_for(self, member: NodeId) -> Electorate:
+        """Return a silent copy as that member's electorate, which has seen the same events."""
+        copy = Electorate(member, self.options, self.saved, self._name_of, SilentLog())
+        copy.rows = {node: replace(row) for node, row in self.rows.items()}
+        copy.own, copy.newcomer, copy.barrier = copy.rows[member], self.newcomer, self.barrier
+        copy.own.expected, copy.device_votes, copy._first = self.own.expected, self.device_votes, self._first
+        copy.members, copy.previous, copy.lowest, copy.highest = self.members, self.previous, self.lowest, self.highest
+        copy.quorum, copy.total, copy.quorate, copy.waiting = self.quorum, self.total, self.quorate, self.waiting
+        return copy
 
     # -- events ----------------------------------------------------------------------------------------------
 

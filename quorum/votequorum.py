@@ -36,6 +36,7 @@ from quorum.node_table import Device, Row
 from quorum.options import MAX_VOTES, QuorumOptions, check, configured_expected
 from quorum.rate_limited_log import RateLimitedLog
 from quorum.votes import objection_to_expected, objection_to_votes, threshold
+from quorum.what_if import ClusterState, QuorumForecast
 from transport.core import Log, Timers, earliest
 from transport.errors import BadArgument, Refused, WireError
 from transport.events import ConfigurationChange
@@ -463,6 +464,12 @@ class Votequorum(Service):
 
     def next_event(self) -> Multicast | Verdict | SaveState | None:
         return self.events.popleft() if self.events else None
+
+    def forecast(self) -> QuorumForecast:
+        """Return the verdicts that would follow failures of members. This node must be in a ring."""
+        e = self._electorate
+        standing = ClusterState(e.present, e.own.expected, e.quorum, e.quorate, e.device_casts)
+        return QuorumForecast(e.options, standing, self._name_of, e)
 
     def status(self) -> QuorumStatus:
         e = self._electorate

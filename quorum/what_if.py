@@ -1,8 +1,8 @@
 """Predicts whether nodes remain quorate after failures, by running the code that makes the real decision.
 
-The rules are not repeated here. The electorate of a surviving node is brought to the cluster's current state by
-replaying a history that leads to it (`Past`) and applying the current expected votes. Then nodes are removed as in a
-membership change.
+The rules are not repeated here. Nodes are removed from the electorate of a surviving node, as in a membership change.
+The daemon uses a copy of its own electorate. A client brings one to the cluster's current state by replaying a history
+that leads to it (`Past`) and applying the current expected votes.
 
 Nodes with the same number of votes are equivalent, except for the one that would break a tie (`kind`). Even a large
 cluster therefore has few different outcomes.
@@ -71,9 +71,17 @@ class QuorumForecast:
     """Predicts verdicts from the current state.
 
     options: the quorum options of the active configuration.
+    actual:  a member's electorate, if it is at hand. It is not changed.
     """
 
-    def __init__(self, options: QuorumOptions, standing: ClusterState, name_of: Callable[[NodeId], str]) -> None:
+    def __init__(
+        self,
+        options: QuorumOptions,
+        standing: ClusterState,
+        name_of: Callable[[NodeId], str],
+        actual: Electorate | None = None,
+    ) -> None:
+        self._actual = actual
         self.options = replace(options, votes={**options.votes, **standing.votes})
         self.standing = standing
         self.members = tuple(sorted(standing.votes))
@@ -183,6 +191,8 @@ class QuorumForecast:
 
     def _present_electorate(self, observer: NodeId) -> Electorate:
         """Return a member's electorate, brought to the cluster's current state."""
+        if self._actual is not None:
+            return self._actual.copy_for(observer)
         standing, everybody = self.standing, sorted(self.options.votes)
         options = self.options
         if self._past is Past.NEVER:  # assume that the members started with these expected votes

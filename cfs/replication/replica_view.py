@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from cfs.events import StoreSettings, StoreStatus
+from cfs.limits import DEVICE_LEVEL
 from cfs.log.log import Mark, ReplicatedLog
 from cfs.log.records import DataSet
 from cfs.replication import manual_recovery
 from cfs.replication.availability import Availability
+from cfs.replication.forecast import StoreForecast
 from cfs.replication.local_store import LocalStore
 from cfs.replication.manual_recovery import ManualRecovery, RecoverySurvey
 from cfs.replication.primary import Primary
@@ -114,6 +116,30 @@ class ReplicaView(Service):
         """
         sets = self._data_sets()
         return None if sets is None else reported_stores(self._primary, sets)
+
+    def forecast(self) -> StoreForecast | None:
+        """Return the state from which to predict failures; None unless the members can commit writes now."""
+        primary, stores, sets = self._primary, self.device_stores(), self._data_sets()
+        if stores is None or sets is None or primary.choice is None:
+            return None
+        active_and_pending = sets[0], (primary.first_index, sets[1]) if len(sets) > 1 else None
+        if not primary.can_commit(active_and_pending):
+            return None
+        return StoreForecast(
+            stores=stores,
+            era=primary.choice.era,
+            ready=frozenset(primary.ready),
+            failed_disks=frozenset(primary.failed_disks),
+            sets=active_and_pending,
+            configured=self._device.configured,
+            has_level=self.state.limits.level >= DEVICE_LEVEL,
+            log=self.log,
+        )
+
+    @property
+    def unbroken(self) -> bool:
+        """See QuorumDevice (cfs/replication/witness.py)."""
+        return self._device.unbroken
 
     def _data_sets(self) -> tuple[DataSet, ...] | None:
         """Return the voter sets that must each have enough votes; None until all members have reported."""

@@ -358,15 +358,15 @@ def timeouts(title: str, rows: Iterable[tuple[str, float, str]]) -> Table:
     return table
 
 
-def failures(rows: Iterable[tuple[str, int, int, bool, str]]) -> Table:
+def failures(rows: Iterable[tuple[str, int, int, bool, bool, str]]) -> Table:
     """Return a table of possible failures.
 
-    rows: (failed nodes, votes left, votes needed, whether the remaining nodes stay quorate, the tie-breaker or "").
+    rows: (failed nodes, votes left, votes needed, whether these suffice, whether writes go on, the tie-breaker or "").
     """
     table = new_table(("If this fails", "left"), ("Votes left", "right"), ("Needed", "right"), ("The others", "left"))
-    for failed, left, needed, quorate, breaker in rows:
-        verdict = Text("stay quorate", GOOD) if quorate else Text("lose quorum", BAD)
-        if breaker:
+    for failed, left, needed, quorate, writes, breaker in rows:
+        verdict = Text("stay quorate", GOOD) if writes else Text("may stop writing" if quorate else "lose quorum", BAD)
+        if breaker and writes:
             verdict.append(f": {breaker} breaks the tie", "default")
         table.add_row(failed, str(left), str(needed), verdict)
     return table

@@ -10,6 +10,7 @@ from cfs.node_status.service import STORE_STATE_KEY
 from clusterd.control.responses.status import Problem, Status
 from clusterd.handlers import clock_report, device_summary, problems
 from clusterd.handlers.device import device_status
+from clusterd.handlers.may_fail import tolerance_problem
 from clusterd.handlers.onsets import Onsets
 from clusterd.handlers.problems import FailedLink, NodeReport
 from clusterd.node.node import Node
@@ -22,6 +23,8 @@ INTERVAL = 1.0
 """Seconds between updates. A link must be down in two consecutive ones, because links come up one by one."""
 REFUSED_JOIN_TIME = 900.0
 """Seconds for which a node that another program has tried to add counts as a problem, unless it joins."""
+SETTLING_TIME = 3.0
+"""Seconds for which fewer nodes may fail than the votes allow before that is a problem. It is normal in a new ring."""
 _CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at the same interval
 _MAX_NAME = 63  # of a host
 
@@ -61,6 +64,7 @@ class ClusterProblems:
         self._shared: list[Problem] = []  # as of the last update
         self._from_clocks: list[Problem] = []
         self._own_onsets, self._onsets = Onsets(), Onsets()  # of this node's report, and of the whole list
+        self._tolerant_at = now()  # when as much could last fail as the votes allow
         self._updates = 0
         self._published = b""
         self._logged: set[str] = set()
@@ -102,6 +106,10 @@ class ClusterProblems:
         found = problems.quorum_problems(status, paths)
         if missing := device_summary.witness_problem(status):
             found.append(missing)
+        if (fewer := tolerance_problem(status)) is None:
+            self._tolerant_at = self._now()
+        elif self._now() >= self._tolerant_at + SETTLING_TIME:
+            found.append(fewer)
         if len(status["quorum"]["members"]) < 2:  # otherwise, `_shared` contains these links
             disabled = {row.link: row.reason or "" for row in rows if row.state == "disabled"}
             unknown = {row.peer for row in rows} - {row.peer for row in rows if row.state != "disabled"}

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from clusterd.handlers.may_fail import describe_tolerance
 from clusterd.handlers.problems import error, warning
-from clusterd.handlers.wording import join_names, number_word
+from clusterd.handlers.wording import join_names
 from quorum.device.types import DEFAULT_PORT
 from transport.witness import EXPLANATIONS
 
@@ -34,29 +35,15 @@ def summarize(status: Status) -> str:
     if not status["store"]["writable"]:
         return ""
     if not device["casting"]:
-        return f"Quorate: {here}, without the arbiter. {_may_fail(status, 0)}"
-    return f"Quorate: {here} and the arbiter. {_may_fail(status, device['votes'])}"
+        return f"Quorate: {here}, without the arbiter. {describe_tolerance(status, after_list=True)}"
+    if not status["may_fail"]["nodes"] and status["may_fail"]["arbiter"]:  # it votes, but is of no use
+        return f"Quorate: {here}. {describe_tolerance(status, after_list=True)}"
+    return f"Quorate: {here} and the arbiter. {describe_tolerance(status, after_list=True, with_arbiter=True)}"
 
 
 def nodes_without_arbiter(status: Status) -> list[Node]:
     """Return the online nodes that have no vote from the arbiter themselves. They count the vote of the others."""
     return [node for node in status["nodes"] if node["online"] and "NV" in (node.get("qdevice") or "").split(",")]
-
-
-def _may_fail(status: Status, device_votes: int) -> str:
-    """Return how many of the nodes and the arbiter may fail. It needs equal votes to be short."""
-    votes = status["quorum"]["votes"]
-    present = [node["votes"] for node in status["nodes"] if node["online"]]
-    spare = votes["total"] - votes["quorum"]
-    cut_off = [node["name"] for node in nodes_without_arbiter(status)] if device_votes else []
-    needs_all = len(present) - len(cut_off) <= spare  # the arbiter's vote is lost with the last node that reaches it
-    if {*present, device_votes or 1} != {1} or (cut_off and needs_all and spare > 1):
-        return "To see what may fail, run `clusterctl explain quorum`."
-    if spare <= 0:
-        return "None of them may fail."
-    if cut_off and needs_all:
-        return f"Only {join_names([*cut_off, 'the arbiter'], ' or ')} may fail."
-    return f"Any {number_word(spare)} of them may fail."
 
 
 def missing_vote(status: Status, device: QuorumDevice) -> str:

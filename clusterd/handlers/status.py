@@ -31,6 +31,7 @@ from clusterd.handlers.cluster_problems import ClusterProblems
 from clusterd.handlers.device import device_column, device_status
 from clusterd.handlers.verdict import VerdictSummary
 from clusterd.node.node import Node
+from clusterd.node.tolerance import TolerancePredictor
 from transport.ids import NO_RING, RingId
 
 STARVING = "messages from the other nodes do not reach this node, although its links are up"
@@ -65,6 +66,7 @@ class NodeViews:
         self._now = now
         self._wall = wall
         self._loop = loop
+        self._predictor = TolerancePredictor(node)
         self._verdict = VerdictSummary()
         self.problems = ClusterProblems(node, version, status=self.status, now=now, unix_time=self.unix_time)
         self.arbiter_address: Callable[[], str | None] = lambda: None
@@ -264,6 +266,13 @@ class NodeViews:
             "loop": self._loop(),
             "build": build(),
             "qdevice": self.device(),
+        }
+        tolerance = self._predictor.predict(self._now())
+        status["may_fail"] = {"nodes": list(tolerance.nodes), "arbiter": tolerance.arbiter}
+        status["tolerance"] = {
+            "count": tolerance.count,
+            "obstacle": tolerance.obstacle.value,
+            "concerns": list(tolerance.concerns),
         }
         status["verdict"] = self._verdict.text(status, config.quorum)
         status["problems"] = self.problems.find(status)

@@ -1,11 +1,12 @@
-"""Summarizes whether the cluster is quorate, and predicts which failures it can survive."""
+"""Summarizes whether the cluster is quorate, which failures it can survive, or which nodes must return."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from clusterd.handlers.device_summary import nodes_without_arbiter, summarize
+from clusterd.handlers.may_fail import describe_tolerance
 from clusterd.handlers.wording import join_names, number_word
 from quorum.options import QuorumOptions
 from quorum.what_if import ClusterState, QuorumForecast
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
 
 _MAX_SIMULATED = 5
-"""Maximum cluster size for simulating failures in the event loop, because a simulation takes milliseconds."""
+"""Maximum cluster size for simulating the return of nodes in the event loop, which takes milliseconds."""
 
 
 def cluster_state(status: Status, options: QuorumOptions) -> ClusterState:
@@ -29,7 +30,7 @@ def cluster_state(status: Status, options: QuorumOptions) -> ClusterState:
 
 
 class VerdictSummary:
-    """Writes the summary. The prediction is recomputed only if the votes or the options have changed."""
+    """Writes the summary. The nodes that must return are recomputed only if the votes or the options have changed."""
 
     def __init__(self) -> None:
         self._known: tuple[object, str] = (None, "")
@@ -55,41 +56,23 @@ class VerdictSummary:
         return f"{'Quorate' if quorum['quorate'] else 'Not quorate'}: {counts} {outlook}".rstrip()
 
     def _outlook(self, status: Status, options: QuorumOptions) -> str:
+        if status["quorum"]["quorate"]:
+            return "There is no other node." if len(options.votes) == 1 else describe_tolerance(status)
         standing = cluster_state(status, options)
         names = {node["id"]: node["name"] for node in status["nodes"]}
         key = (standing, options, tuple(names.items()))
         if self._known[0] != key:
-            self._known = key, _predict(standing, options, lambda node: names.get(node, f"node {node}"))
+            self._known = key, _describe_return(standing, options, lambda node: names.get(node, f"node {node}"))
         return self._known[1]
 
 
-def _predict(standing: ClusterState, options: QuorumOptions, name_of: Callable[[int], str]) -> str:
-    members, absent = standing.votes, sorted(options.votes.keys() - standing.votes.keys())
-    if not standing.quorate:
-        needed = _needed(standing, options, name_of)
-        if not needed:
-            return ""
-        some = "" if needed == len(absent) else f"{number_word(needed).capitalize()} of "
-        return f"{some}{join_names([name_of(node) for node in absent])} must return."
-    if len(options.votes) == 1:
-        return "There is no other node."
-    if _is_plain(options):
-        spare = [node for node in sorted(members) if _left(standing, 1, [node]) >= standing.quorum]
-        count = next(n for n in range(len(members) + 1) if _left(standing, n + 1) < standing.quorum)
-    elif len(members) <= _MAX_SIMULATED:
-        forecast = QuorumForecast(options, standing, name_of)
-        if not forecast.fits:  # the votes alone do not explain the verdict
-            return ""
-        spare = [node for node in forecast.members if len(members) > 1 and forecast.after_loss([node]).quorate]
-        count = forecast.tolerated_failures()
-    else:
-        return "To see which nodes may fail, run `clusterctl explain quorum`."
-    if count:
-        return "Any one node may fail." if count == 1 else f"Any {number_word(count)} nodes may fail."
-    if not spare:
-        return "No node may fail."
-    names = join_names([name_of(node) for node in spare])
-    return f"Only {names} may fail." if len(spare) == 1 else f"Only one of {names} may fail."
+def _describe_return(standing: ClusterState, options: QuorumOptions, name_of: Callable[[int], str]) -> str:
+    absent = sorted(options.votes.keys() - standing.votes.keys())
+    needed = _needed(standing, options, name_of)
+    if not needed:
+        return ""
+    some = "" if needed == len(absent) else f"{number_word(needed).capitalize()} of "
+    return f"{some}{join_names([name_of(node) for node in absent])} must return."
 
 
 def _needed(standing: ClusterState, options: QuorumOptions, name_of: Callable[[int], str]) -> int:
@@ -110,9 +93,3 @@ def _is_plain(options: QuorumOptions) -> bool:
     """Return True if a fixed number of votes decides, so that no simulation is needed."""
     special = (options.two_node, options.waits_for_all, options.last_man_standing, options.auto_tie_breaker)
     return not (any(special) or options.tracks_expected or options.device or options.forced)
-
-
-def _left(standing: ClusterState, count: int, lost: Sequence[int] = ()) -> int:
-    """Return the votes left after losing the `lost` members, by default the `count` members with the most votes."""
-    most = sorted(standing.votes.values(), reverse=True)[:count]
-    return sum(standing.votes.values()) - sum([standing.votes[node] for node in lost] or most)

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from contextlib import suppress
 
 from cfs.replication.witness import DeviceVote
 from clusterd.config.schema import ClusterConfig
+from clusterd.node import arbiter_view
+from clusterd.node.arbiter_view import ArbiterView
 from clusterd.reconfig.context import NodeContext
 from quorum.device.client import DeviceClient
 from quorum.device.client_events import ShellRequest, VoteChanged
@@ -39,6 +42,7 @@ class NodeDevice(Service):
         self._votequorum, self._replica = context.votequorum, context.replica
         self._change: ConfigurationChange | None = None
         self._store_vote: tuple[DeviceVote, object] | None = None  # the vote that the store has received
+        self._published: tuple[VoteChanged, bool] | None = None  # the facts in this node's ArbiterView
         self.on_config(context.active_config.config, now)
 
     # -- input from the node ---------------------------------------------------------------------------------
@@ -82,6 +86,7 @@ class NodeDevice(Service):
             self.client.close(now)
             self.advance(now)
             self.client = None
+            self._set_view(b"", now)
 
     def confirm_recovery(self, claim: RecoveryClaim, now: float) -> None:
         """Ask the arbiter to record an operator's recovery. Raises Refused if there is no connection to a witness."""
@@ -114,6 +119,7 @@ class NodeDevice(Service):
                 self._on_vote(event, now)
             else:
                 self._events.append(event)
+        self._publish_view(client.vote, now)
         return self._inform_store(client.vote, now) or moved
 
     def next_event(self) -> ShellRequest | None:
@@ -149,6 +155,23 @@ class NodeDevice(Service):
         self._store_vote = kind, vote.answer
         self._replica.set_device_vote(kind, now, vote.answer)
         return True
+
+    def _publish_view(self, vote: VoteChanged, now: float) -> None:
+        """Share the knowledge of an arbiter that votes for this ring. A view of an earlier ring is void by itself."""
+        known = vote, self._replica.unbroken
+        if known == self._published:
+            return
+        self._published = known
+        if vote.cast and (vote.answer is not None or not vote.witness):
+            view = ArbiterView(vote.ring_id, self._replica.unbroken, vote.answer)
+            self._set_view(view.encode(), now)
+
+    def _set_view(self, data: bytes, now: float) -> None:
+        status = self._context.node_status
+        before = status.get_value(self._context.me, arbiter_view.KEY)
+        if data != (b"" if before is None else before.data):
+            with suppress(Refused):  # other status values have used up the space, so the view stays unknown
+                status.set_value(arbiter_view.KEY, data, now)
 
     def _kind_of_foreign_vote(self) -> DeviceVote:
         device = self._context.active_config.config.device

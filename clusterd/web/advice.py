@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, Literal
 
 from clusterd.control.responses.status import Link, Status
@@ -15,16 +15,15 @@ def is_in_cluster(status: Status) -> bool:
     return not (cluster.get("standalone") or cluster.get("removed") or "Forced" in status["quorum"]["flags"])
 
 
-def suggest_growth(status: Status, survives: Mapping[int, bool]) -> Literal["", "first", "second"]:
-    """Return `first` for a cluster of one node, and `second` for two nodes of which neither can continue alone.
-
-    survives: see `outlook.predict_losses`.
-    """
+def suggest_growth(status: Status) -> Literal["", "first", "second"]:
+    """Return `first` for a cluster of one node, and `second` for two nodes that lack a vote to continue alone."""
     if not is_in_cluster(status) or not status["quorum"]["quorate"]:
         return ""
     if len(status["nodes"]) == 1:
         return "first"
-    return "second" if len(status["nodes"]) == len(survives) == 2 and not any(survives.values()) else ""
+    if not len(status["nodes"]) == len(status["quorum"]["members"]) == 2 or "may_fail" not in status:
+        return ""
+    return "second" if not status["may_fail"]["nodes"] and status["tolerance"]["obstacle"] == "votes" else ""
 
 
 def find_missing(status: Status, links: Sequence[Link]) -> list[dict[str, Any]]:

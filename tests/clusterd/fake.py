@@ -237,6 +237,7 @@ class FakeBackend(FakeFiles):
 
     def status(self) -> Any:
         digest = hashlib.sha256(repr(sorted((p, e["data"]) for p, e in self.tree.items())).encode()).hexdigest()
+        spare = max(0, len(self.members) - self.quorum()["votes"]["quorum"]) if self.quorate else 0
         return {
             "contract": 1,
             "time": time.time(),
@@ -276,6 +277,8 @@ class FakeBackend(FakeFiles):
                 "alarm": False,
             },
             "verdict": "Quorate: 3 of 3 votes, 2 needed. Any one node may fail.",
+            "may_fail": {"nodes": list(self.members) if spare else [], "arbiter": None},
+            "tolerance": {"count": spare, "obstacle": "votes" if self.quorate else "no_writes", "concerns": []},
             "problems": [],
             "build": "interpreted",
         }

@@ -36,6 +36,7 @@ REST = 1.2  # seconds until the drills start
 CALM = 5.0  # seconds after the last fault within which everything must converge; longer where the token is slow
 MOUNTED = 0.25  # share of all runs
 TWO_AND_ARBITER = 0.12  # share of all runs with the most common cluster: two nodes and an arbiter, by default options
+PROMISED_FAILURE = 0.5  # share of the runs with up to nine nodes
 CONFIRM = (0, 5, 5, 7)  # seconds; the smallest values the product accepts, so that some windows end during the faults
 SIZES = {1: 1, 2: 6, 3: 36, 4: 16, 5: 30, 6: 6, 7: 5, 8: 3, 9: 2, 16: 0.6, 32: 0.25}  # nodes -> relative frequency
 
@@ -57,6 +58,7 @@ class Plan:
     locks:       processes take leases, and others create locks that expire.
     mounts:      nodes with a mounted tree and programs on it.
     confirm:     seconds in which all nodes must confirm a changed configuration, 0 for no confirmation.
+    promised_failure: at the very end, the prediction of what may fail is put to the test.
     luck:        another number changes everything that is not planned: delays, losses, and actions of clients.
     """
 
@@ -85,6 +87,7 @@ class Plan:
     locks: bool = False
     mounts: tuple[NodeId, ...] = ()
     confirm: int = 0
+    promised_failure: bool = False
 
     def random(self, name: str) -> Random:
         """Return the Random for one aspect of the events while this plan runs."""
@@ -160,6 +163,7 @@ class Plan:
         what = (
             f"{len(self.nodes)} node{'s' * (len(self.nodes) > 1)}{votes}, {links}, {network}, {self.settings}; {load}"
         )
+        drills += "; a promised failure" if self.promised_failure else ""
         rot = "; a bit flips in memory" if self.memory_rot else ""
         what += "; leases and locks" if self.locks else ""
         return f"{what}; faults: {kinds or 'none'}{administrator}{rot}{mounted}{drills}"
@@ -243,6 +247,7 @@ def draw(seed: int, nodes: int | None = None) -> tuple[Plan, Random]:
         actions=tuple(sorted(done, key=lambda action: action.at)),
         retire_after=retire_after,
         careful=careful and bool(done),
+        promised_failure=count <= 9 and aspect(seed, "promised failure").random() < PROMISED_FAILURE,
         locks=aspect(seed, "locks").random() < 0.4,
         memory_rot=count >= 3 and aspect(seed, "memory rot").random() < 0.06,
         confirm=aspect(seed, "confirm").choice(CONFIRM) if done else 0,

@@ -47,6 +47,7 @@ PROMISES = (
     "L2",
     "L3",
     "L4",
+    "T1",
 )
 TOTALS = (
     "gathers",

@@ -8,8 +8,8 @@ from __future__ import annotations
 from random import Random
 
 from clusterd.node.node import Node
-from tests.sim import drills
-from tests.sim.checkers import attack, liveness, memory
+from tests.sim import drills, promised_failure
+from tests.sim.checkers import attack, liveness, memory, predictions
 from tests.sim.cluster import Cluster
 from tests.sim.fault_plan import STRANGERS
 from tests.sim.judge import Judge
@@ -88,6 +88,8 @@ class Scenario:
             cluster.mounts.check_settled(cluster.administrator.listed())
         self._judge.finish()
         self._judge.check()
+        if plan.promised_failure:
+            self._judge.add_checks(predictions.NAME, promised_failure.run(cluster))
 
     def _start(self) -> None:
         """Start all nodes, loads and scheduled events."""

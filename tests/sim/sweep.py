@@ -63,6 +63,8 @@ def options() -> argparse.ArgumentParser:
         help="run a compiled copy, which is built once per state of the sources (needs a compiler)",
     )
     add("--arbiter", action="store_true", help="run only seeds whose cluster has an arbiter")
+    add("--no-arbiter", action="store_true", help="run only seeds whose cluster has none")
+    add("--promised", action="store_true", help="run only seeds that test the prediction of what may fail")
     add("--record", action="store_true", help="add a row to docs/seeds-run.md (needs an unmodified checkout)")
     add("--file", type=Path, metavar="FILE", help="file for the results (default: in .sim, by commit and first seed)")
     return parser
@@ -145,7 +147,7 @@ class Sweep:
             while (args.count is None or chosen < args.count) and not enough():
                 case = Case(self.first + number)
                 number += 1
-                if args.arbiter and not case.plan().settings.quorum.device:
+                if not _is_wanted(case, args):
                     continue
                 chosen += 1
                 if str(case) not in self.done:
@@ -213,6 +215,14 @@ class Sweep:
             shrink.reduce_and_store(
                 case.plan(), report, case.name, max(0.0, ends - time.monotonic()) / (len(reproducible) - at)
             )
+
+
+def _is_wanted(case: Case, args: argparse.Namespace) -> bool:
+    if not (args.arbiter or args.no_arbiter or args.promised):
+        return True
+    plan = case.plan()
+    is_excluded = args.no_arbiter if plan.settings.quorum.device else args.arbiter
+    return not is_excluded and (plan.promised_failure or not args.promised)
 
 
 def _relative(file: Path) -> str:

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 LOCK = "restart"
 _INTERVAL = 0.5  # seconds between two checks of the other nodes
 _DLM_GROUP = "dlm:controld"
+_NOT_WORTH_WAITING = ("votes", "no_writes", "level", "foreign_arbiter", "arbiter_unknown")
+"""The obstacles (clusterd/node/tolerance.py) that waiting does not remove. Some end only with the restart."""
 
 
 def restart(context: CommandContext) -> int:
@@ -84,22 +86,33 @@ def _has_quorum(status: Status) -> bool:
 
 
 def missing_nodes(status: Status) -> list[str]:
-    """Return which nodes are offline, and then which ones are not up to date."""
+    """Return which nodes are offline, and then which ones are not up to date; or else the arbiter's trouble."""
+    from clusterd.handlers.may_fail import describe_obstacle
+
     current = set(status["store"]["durable_on"])
     missing = [f"{node['name']} is offline" for node in status["nodes"] if not node["online"]]
     behind = [node["name"] for node in status["nodes"] if node["online"] and node["id"] not in current]
-    return [*missing, *(f"{name} is not up to date" for name in behind)]
+    missing += [f"{name} is not up to date" for name in behind]
+    return missing or [describe_obstacle(status)] * _is_worth_waiting(status)
+
+
+def _is_worth_waiting(status: Status) -> bool:
+    return "tolerance" in status and status["tolerance"]["obstacle"] not in _NOT_WORTH_WAITING
 
 
 def find_missing(status: Status, options: QuorumOptions) -> list[str]:
     """Return what has to change before this node may restart, or an empty list if it may restart now.
 
-    If all nodes are online and up to date, it may always restart, because waiting would not help.
+    It may also restart if waiting would not help: all nodes are online and up to date, and the arbiter works.
     """
     from clusterd.handlers.verdict import cluster_state
     from quorum.what_if import QuorumForecast
 
     current, missing = set(status["store"]["durable_on"]), missing_nodes(status)
+    if "may_fail" in status and status["node"]["id"] in status["may_fail"]["nodes"]:
+        return []
+    if _is_worth_waiting(status):
+        return missing
     state = cluster_state(status, options)
     others = [node for node in state.votes if node in current and node != status["node"]["id"]]
     if missing and others and QuorumForecast(options, state, str).after_membership(others).quorate:

@@ -11,6 +11,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client.errors import Failed
 from clusterd.handlers.device_summary import missing_vote
+from clusterd.handlers.may_fail import describe_obstacle, describe_tolerance
 from clusterd.handlers.verdict import cluster_state
 from clusterd.handlers.wording import join_names, number_word
 from quorum.options import QuorumOptions
@@ -51,6 +52,10 @@ class QuorumReport:
         self.names = {node["id"]: printable(node["name"]) for node in status["nodes"]}
         self.outlook = QuorumForecast(options, cluster_state(status, options), self._name)
         self.may_fail, self.in_turn = self.outlook.tolerated_failures(), self.outlook.tolerated_failures_in_turn()
+        self.obstacle = printable(describe_obstacle(status)) if self.verdict["quorate"] else ""
+        """The reason why the daemon tolerates fewer failures than the votes do; "" if it does not."""
+        if self.obstacle:
+            self.may_fail = self.in_turn = min(self.may_fail, status["tolerance"]["count"])
         self.offline = [node["id"] for node in status["nodes"] if not node["online"]]
         self.removed = status["cluster"].get("removed")
 
@@ -98,8 +103,15 @@ class QuorumReport:
         return self.outlook.after_membership(self.outlook.members, device=True).quorate
 
     def _survives(self, lost: Sequence[int]) -> bool:
-        """Return True if the remaining nodes stay quorate after the loss of these nodes. ARBITER may be one of them."""
-        return bool(set(self.outlook.members) - set(lost)) and self._after_loss(lost).quorate
+        """Return True if the remaining nodes go on after the loss of these nodes. ARBITER may be one of them."""
+        if not set(self.outlook.members) - set(lost) or not self._after_loss(lost).quorate:
+            return False
+        if not self.obstacle:
+            return True
+        if len(lost) > 1:
+            return len(lost) <= self.status["tolerance"]["count"]
+        may_fail = self.status["may_fail"]
+        return bool(may_fail["arbiter"]) if lost[0] == ARBITER else lost[0] in may_fail["nodes"]
 
     def _after_loss(self, lost: Sequence[int]) -> Outcome:
         if ARBITER not in lost:
@@ -143,9 +155,9 @@ class QuorumReport:
             for description, lost in self._rows():
                 then = self._after_loss(lost)
                 breaker = self._name(then.breaker) if then.breaker else ""
-                rows.append((description, then.votes, then.quorum, then.quorate, breaker))
+                rows.append((description, then.votes, then.quorum, then.quorate, self._survives(lost), breaker))
             parts += [Text(""), render.failures(rows)]
-            if split := self._split_text():
+            if not self.obstacle and (split := self._split_text()):
                 parts += [Text(""), Text(split)]
         for title, lines in (("Active options", self._options()), ("Notes", self._notes())):
             if lines:
@@ -171,6 +183,8 @@ class QuorumReport:
         if len(self.outlook.members) == 1:
             or_arbiter = " or the arbiter" if self._has_arbiter and not self._survives([ARBITER]) else ""
             return [f"This is the only online node. If it{or_arbiter} fails, quorum is lost."]
+        if self.obstacle:
+            return [printable(describe_tolerance(self.status))]
         lines = ["Quorum would be lost if any node failed."]
         if any(self._survives([node]) for node in self.outlook.members):
             lines = [f"Quorum would survive the loss of {_any(self.may_fail)}."]
@@ -193,6 +207,8 @@ class QuorumReport:
     def _rows(self) -> list[tuple[str, list[int]]]:
         """Return (description, failed nodes) for each row. In large clusters, equivalent failures share a row."""
         members = self.outlook.members
+        if self.obstacle and len(members) > _MAX_LISTED:  # nodes with equal votes are not equivalent then
+            return [(self._name(node), [node]) for node in members][:_MAX_ROWS]
         if len(members) <= _MAX_LISTED:
             voters = [*members, *([ARBITER] if self._has_arbiter else [])]
             pairs = [list(pair) for pair in combinations(voters, 2) if set(members) - set(pair)]

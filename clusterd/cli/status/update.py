@@ -109,9 +109,14 @@ class UpdateReport:
         }
 
     def _quorate_without(self, node: int) -> bool | None:
-        """Return True if the other nodes whose files are up to date have a quorum. None: there is none now."""
+        """Return True if the other nodes go on writing. None: there is no quorum now.
+
+        While the daemon or the arbiter is too old to tell, the votes of the nodes that are up to date decide.
+        """
         if self._forecast is None:
             return None
+        if "may_fail" in self._status and self._status["tolerance"]["obstacle"] != "arbiter_unknown":
+            return node in self._status["may_fail"]["nodes"]
         lost = {node, *self._behind} & {*self._forecast.members}
         return len(lost) < len(self._forecast.members) and self._forecast.after_loss(sorted(lost)).quorate
 

@@ -264,6 +264,30 @@ class Problem(TypedDict):
     guest: NotRequired[int]
 
 
+class MayFail(TypedDict):
+    """The machines that may lose power, each alone, while writes go on.
+
+    nodes:   the ids of such nodes, of those that are online.
+    arbiter: None if there is no arbiter.
+    """
+
+    nodes: list[int]
+    arbiter: bool | None
+
+
+class ToleranceInfo(TypedDict):
+    """The limit of the failures after which writes go on.
+
+    count:    how many nodes may fail at once, in any combination. An arbiter that votes counts as one of them.
+    obstacle: why no more may fail: votes, or another key of clusterd/node/tolerance.py.
+    concerns: the ids of the nodes that cause the obstacle, if particular ones do.
+    """
+
+    count: int
+    obstacle: str
+    concerns: list[int]
+
+
 class Status(TypedDict):
     """The complete status of a node.
 
@@ -285,6 +309,8 @@ class Status(TypedDict):
     nodes: list[Node]
     store: StoreInfo
     verdict: NotRequired[str]
+    may_fail: NotRequired[MayFail]
+    tolerance: NotRequired[ToleranceInfo]
     problems: NotRequired[list[Problem]]
     qdevice: NotRequired[QuorumDevice | None]
     socket: NotRequired[SocketCounts]

@@ -72,7 +72,7 @@ async def _describe(
     cluster: AsyncClient, status: Status, nodes: list[Node], versions: Mapping[str, RunningVersion]
 ) -> list[dict[str, Any]]:
     """Return the variables of each node. versions: those that are already known."""
-    survives = await predict_losses(cluster, status)
+    survives = predict_losses(status)
     lines = (await cluster.metrics(NODE_KEY))["metrics"]
     samples = {line["node"]: NodeSample.parse(line["text"]) for line in lines}
     links = (await cluster.links())["links"]

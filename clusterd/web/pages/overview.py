@@ -12,7 +12,6 @@ from clusterd.control.log_kinds import EVENTS
 from clusterd.control.responses.status import Status
 from clusterd.handlers.wording import join_names
 from clusterd.web.advice import describe_arbiter, find_missing, suggest_growth
-from clusterd.web.outlook import predict_losses
 
 SHOWN = 10
 """Number of events on the page."""
@@ -20,11 +19,10 @@ SHOWN = 10
 
 async def load(_: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any]:
     history = await cluster.log(SHOWN, kinds=EVENTS)
-    survives = await predict_losses(cluster, status) if len(status["nodes"]) == 2 else {}
     names = {node["id"]: node["name"] for node in status["nodes"]}
     return {
         "events": history["entries"],
-        "growth": suggest_growth(status, survives),
+        "growth": suggest_growth(status),
         "missing": find_missing(status, (await cluster.links())["links"]),
         "arbiter": describe_arbiter(status),
         "names": lambda nodes: join_names([names.get(node, f"node {node}") for node in nodes]) if nodes else "no node",

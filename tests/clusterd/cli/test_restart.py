@@ -59,6 +59,22 @@ def test_a_node_restarts_only_if_the_others_keep_quorum(
     assert find_missing(status(nodes, online, current), options) == missing
 
 
+@pytest.mark.parametrize(
+    ("spare", "obstacle", "missing"),
+    [
+        ([1, 2], "votes", []),
+        ([], "arbiter_disk", ["the arbiter cannot write"]),
+        ([2], "arbiter_unreached", ["the arbiter does not vote for n2"]),
+        ([], "arbiter_unknown", []),  # an update must go on while the arbiter is older
+    ],
+)
+def test_a_node_restarts_only_if_it_may_fail(spare: list[int], obstacle: str, missing: list[str]) -> None:
+    answer = status(2, {1, 2}, {1, 2})
+    answer["may_fail"] = {"nodes": spare, "arbiter": True}
+    answer["tolerance"] = {"count": 0, "obstacle": obstacle, "concerns": [2]}
+    assert find_missing(answer, QuorumOptions(votes={1: 1, 2: 1})) == missing
+
+
 @pytest.fixture
 def restarts(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     """Record restarts instead of carrying them out. The cluster can always spare the node."""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from clusterd.handlers.device import device_column, device_status
-from clusterd.handlers.device_summary import connection_problem, describe_disk, join_connection_problems, summarize
+from clusterd.handlers.device_summary import connection_problem, describe_disk, join_connection_problems
 from quorum.device import disk
 from tests.clusterd.arbitrated import ArbitratedCluster
 from tests.clusterd.handlers.views import views_of
@@ -90,26 +90,6 @@ def test_no_device() -> None:
     cluster.run(3.0)
     assert device_status(cluster.hosts[1].node, lambda then: then) is None
     assert device_column(cluster.hosts[1].node) == {}
-
-
-def test_the_summary_names_what_may_fail() -> None:
-    """If only one node reaches the arbiter, the other one cannot go on without it."""
-    cluster = ArbitratedCluster(2)
-    cluster.unreachable = {2}
-    cluster.run(10.0)
-    node = cluster.hosts[1].node
-    rows = [
-        {"id": number, "name": f"n{number}", "votes": 1, "online": True, "qdevice": column}
-        for number, column in device_column(node).items()
-    ]
-    quorum = {"quorate": True, "members": [1, 2], "votes": {"total": 3, "quorum": 2}}
-    status: Any = {"quorum": quorum, "nodes": rows, "store": {"writable": True}}
-    status["qdevice"] = device_status(node, lambda then: then)
-    assert summarize(status) == "Quorate: 2 of 2 nodes and the arbiter. Only n2 or the arbiter may fail."
-    cluster.unreachable = set()
-    cluster.run(10.0)
-    rows[1]["qdevice"] = device_column(node)[2]
-    assert summarize(status) == "Quorate: 2 of 2 nodes and the arbiter. Any one of them may fail."
 
 
 def test_an_arbiter_that_cannot_write_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:

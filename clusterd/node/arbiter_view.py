@@ -1,0 +1,44 @@
+"""Shares what each member knows about the arbiter, so that all members predict the same (tolerance.py).
+
+Each member publishes its view as the status value KEY. docs/protocol.md specifies the encoding.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from quorum.device.extension import encode_ring, read_answer, read_flag, read_ring, write_answer
+from transport.codec import Reader, Writer
+from transport.errors import WireError
+from transport.ids import RingId
+from transport.witness import WitnessAnswer
+
+KEY = "clusterd/arbiter"
+
+
+@dataclass(frozen=True, slots=True)
+class ArbiterView:
+    """A member's knowledge of an arbiter that votes for its ring.
+
+    unbroken: see QuorumDevice (cfs/replication/witness.py).
+    answer:   the last answer of a witness; None if the arbiter keeps no record.
+    """
+
+    ring: RingId
+    unbroken: bool
+    answer: WitnessAnswer | None
+
+    def encode(self) -> bytes:
+        writer = Writer().raw(encode_ring(self.ring)).u8(self.unbroken).u8(self.answer is not None)
+        if self.answer is not None:
+            write_answer(writer, self.answer)
+        return writer.done()
+
+
+def decode_view(data: bytes) -> ArbiterView | None:
+    """Return the view in a status value, or None if it is invalid."""
+    reader = Reader(data)
+    try:
+        return ArbiterView(read_ring(reader), read_flag(reader), read_answer(reader) if read_flag(reader) else None)
+    except WireError:
+        return None

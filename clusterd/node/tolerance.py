@@ -1,0 +1,261 @@
+"""Predicts which nodes may lose power while writes go on, by asking the rules that would decide.
+
+Three sets of rules decide after a failure: those of the votes (quorum/what_if.py), the arbiter
+(quorum/device/witness.py) and the store (cfs/replication/forecast.py). A failure is tolerated only if all of them let
+the remaining members write. What depends on an unknown fact is not promised. See docs/promises.md, T1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from itertools import islice
+
+from cfs.replication.forecast import StoreForecast
+from cfs.replication.witness import DeviceVote
+from clusterd.node import arbiter_view
+from clusterd.node.arbiter_view import ArbiterView, decode_view
+from clusterd.node.node import Node
+from quorum.device.types import Algorithm
+from quorum.device.witness import judge
+from quorum.messages import Flag
+from quorum.what_if import QuorumForecast
+from transport.ids import NodeId
+from transport.witness import Reason, WitnessAnswer
+
+ARBITER = 0
+"""Stands for the arbiter among the nodes that fail."""
+_MOST_CASES = 32
+"""The most combinations of a given number of failures that are tried. With more, that number is not promised."""
+
+
+class Obstacle(Enum):
+    """The reason why writes would stop after a failure. The values are part of `status --json`."""
+
+    VOTES = "votes"
+    """Too few votes would be left, even if everything else worked."""
+    NO_WRITES = "no_writes"
+    """The cluster cannot write now."""
+    DISK = "disk"
+    """A remaining member cannot write to its disk."""
+    STALE_COPY = "stale_copy"
+    """A remaining member does not have all writes yet."""
+    VOTERS = "voters"
+    """The remaining members have too little of the store's voter set."""
+    LEVEL = "level"
+    """The store does not use the arbiter's vote yet."""
+    ARBITER_UNREACHED = "arbiter_unreached"
+    """The remaining members have no vote from the arbiter themselves."""
+    ARBITER_DISK = "arbiter_disk"
+    """The arbiter cannot write its record."""
+    NO_RECORD = "no_record"
+    """The arbiter has no record of this cluster."""
+    NO_PROOF = "no_proof"
+    """No remaining member can prove to the arbiter that it has the newest writes."""
+    FOREIGN_ARBITER = "foreign_arbiter"
+    """The arbiter keeps no record, so its vote would not suffice for half of the data."""
+    ARBITER_UNKNOWN = "arbiter_unknown"
+    """The arbiter has not reported the state of its disk and its record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tolerance:
+    """The failures after which writes would go on.
+
+    nodes:    the members that may fail, each alone.
+    arbiter:  True if the arbiter may fail alone; None if there is none.
+    count:    the number of members that may fail at once, in any combination. An arbiter that votes is one of them.
+    obstacle: why no more may fail.
+    concerns: the members that cause the obstacle, if particular ones do.
+    """
+
+    nodes: tuple[NodeId, ...] = ()
+    arbiter: bool | None = None
+    count: int = 0
+    obstacle: Obstacle = Obstacle.VOTES
+    concerns: tuple[NodeId, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Arbiter:
+    """The arbiter, as the members of this ring know it.
+
+    reached:  the members that have its vote from a connection of their own.
+    witness:  it keeps a record.
+    answer:   its last answer to a member; None if it keeps no record, or no member has published one.
+    unbroken: see QuorumDevice (cfs/replication/witness.py).
+    listed:   the number of configured nodes.
+    """
+
+    reached: frozenset[NodeId]
+    witness: bool
+    answer: WitnessAnswer | None
+    unbroken: frozenset[NodeId]
+    algorithm: Algorithm
+    listed: int
+
+
+class TolerancePredictor:
+    """Predicts for one node. The result is computed again only if something has changed that it depends on."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._facts: object = None
+        self._tolerance = Tolerance()
+
+    def predict(self, now: float) -> Tolerance:
+        """Return the failures that the cluster tolerates now, as far as this node knows."""
+        node, config = self._node, self._node.active_config.config
+        is_quorate, store = node.quorate(now), node.replica.forecast()
+        quorum = node.votequorum.status()
+        if not is_quorate or store is None or store.stores.ring != quorum.verdict.ring_id:
+            return Tolerance(arbiter=None if config.device is None else False, obstacle=Obstacle.NO_WRITES)
+        arbiter = self._arbiter()
+        facts = quorum, config.quorum, store, arbiter
+        if facts != self._facts:
+            self._facts = facts
+            self._tolerance = _Failures(node.votequorum.forecast(), store, arbiter).tolerance()
+        return self._tolerance
+
+    def _arbiter(self) -> _Arbiter | None:
+        node, config, quorum = self._node, self._node.active_config.config, self._node.votequorum.status()
+        if config.device is None:
+            return None
+        flags = {member: each for member, each in quorum.device_flags.items() if each & Flag.DEVICE_CAST}
+        views: dict[NodeId, ArbiterView] = {}
+        for member in flags:
+            value = node.node_status.get_value(member, arbiter_view.KEY)
+            view = None if value is None else decode_view(value.data)
+            if view is not None and view.ring == quorum.verdict.ring_id:
+                views[member] = view
+        answers = [views[member].answer for member in (node.me, *views) if member in views]
+        return _Arbiter(
+            reached=frozenset(flags),
+            witness=any(each & Flag.DEVICE_SHARED for each in flags.values()),
+            answer=answers[0] if answers else None,
+            unbroken=frozenset(member for member, view in views.items() if view.unbroken),
+            algorithm=config.device.algorithm,
+            listed=len(config.votes),
+        )
+
+
+class _Failures:
+    """Tries failures of the present ring."""
+
+    def __init__(self, quorum: QuorumForecast, store: StoreForecast, arbiter: _Arbiter | None) -> None:
+        self._quorum = quorum
+        self._store = store
+        self._arbiter = arbiter
+        self._members = quorum.members
+
+    def tolerance(self) -> Tolerance:
+        kinds = self._kinds()
+        alone = [(nodes, self._obstacle(nodes[:1])) for nodes in kinds]
+        nodes = tuple(sorted(node for nodes, obstacle in alone if obstacle is None for node in nodes))
+        arbiter = None if self._arbiter is None else self._obstacle([ARBITER]) is None
+        if self._quorum.standing.device and self._quorum.options.votes_of_device:
+            kinds.append([ARBITER])
+        count, too_many = 0, sum(len(each) for each in kinds)
+        while count + 1 < too_many:  # fewer failures are never worse, so the number is found by bisection
+            middle = (count + too_many) // 2 if count else 1
+            cases = list(islice(_combinations(kinds, middle), _MOST_CASES + 1))
+            if (middle == 1 or len(cases) <= _MOST_CASES) and all(self._obstacle(lost) is None for lost in cases):
+                count = middle
+            else:
+                too_many = middle
+        count = count if len(nodes) == len(self._members) else 0
+        found = [self._obstacle(lost) for lost in islice(_combinations(kinds, count + 1), _MOST_CASES)]
+        obstacle = next((each for each in found if each is not None and each is not Obstacle.VOTES), Obstacle.VOTES)
+        return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle))
+
+    def _kinds(self) -> list[list[NodeId]]:
+        """Return the members in groups. Those of one group are interchangeable, so one of them stands for all."""
+        arbiter, groups = self._arbiter, dict[object, list[NodeId]]()
+        holders = arbiter.answer.record.holders if arbiter is not None and arbiter.answer is not None else ()
+        for node in self._members:
+            known = None if arbiter is None else (node in arbiter.reached, node in arbiter.unbroken, node in holders)
+            groups.setdefault((self._quorum.kind(node), self._store.kind(node), known), []).append(node)
+        return list(groups.values())
+
+    def _concerns(self, obstacle: Obstacle) -> tuple[NodeId, ...]:
+        if obstacle is Obstacle.DISK:
+            return tuple(node for node in self._members if node in self._store.failed_disks)
+        if obstacle is Obstacle.STALE_COPY:
+            return tuple(node for node in self._members if node not in self._store.ready)
+        if obstacle is Obstacle.ARBITER_UNREACHED and self._arbiter is not None:
+            return tuple(node for node in self._members if node not in self._arbiter.reached)
+        return ()
+
+    def _obstacle(self, lost: Sequence[NodeId]) -> Obstacle | None:
+        """Return why writes would stop if these failed at once, or None if they would go on."""
+        left = tuple(node for node in self._members if node not in lost)
+        has_arbiter = self._arbiter is not None and ARBITER not in lost
+        if not left or not self._quorum.after_membership(left, has_arbiter).quorate:
+            return Obstacle.VOTES
+        if left == self._members:  # no new ring forms, so the primary stays open
+            return None
+        vote, refusal = self._vote(left) if has_arbiter else (DeviceVote.NONE, Obstacle.VOTES)
+        if self._writes(self._store, left, vote):
+            return None
+        return self._store_obstacle(left, has_arbiter) or refusal
+
+    def _writes(self, store: StoreForecast, left: tuple[NodeId, ...], vote: DeviceVote) -> bool:
+        """Return True if a ring of these members would write with this vote of the arbiter."""
+        arbiter, quorate = self._arbiter, frozenset(left)
+        if vote is not DeviceVote.WITNESS and not self._quorum.after_membership(left, device=False).quorate:
+            if arbiter is None or vote is DeviceVote.NONE:
+                return False
+            quorate = quorate.intersection(arbiter.reached)  # each member needs a vote of its own
+        return store.can_write(left, quorate, vote, () if arbiter is None else arbiter.unbroken)
+
+    def _store_obstacle(self, left: tuple[NodeId, ...], has_arbiter: bool) -> Obstacle | None:
+        """Return why these members could not write even with the vote of a witness, or None."""
+        store, vote = self._store, DeviceVote.WITNESS if has_arbiter else DeviceVote.NONE
+        if self._writes(store, left, vote):
+            return None
+        if self._writes(replace(store, has_level=True), left, vote):
+            return Obstacle.LEVEL
+        if store.failed_disks.intersection(left):
+            return Obstacle.DISK
+        return Obstacle.VOTERS if store.ready.issuperset(left) else Obstacle.STALE_COPY
+
+    def _vote(self, left: tuple[NodeId, ...]) -> tuple[DeviceVote, Obstacle]:
+        """Return the arbiter's vote for a ring of these members, and the obstacle if that vote does not suffice."""
+        arbiter = self._arbiter
+        assert arbiter is not None
+        if arbiter.reached.isdisjoint(left):
+            return DeviceVote.NONE, Obstacle.ARBITER_UNREACHED
+        if not arbiter.witness:
+            obstacle = Obstacle.FOREIGN_ARBITER if arbiter.reached.issuperset(left) else Obstacle.ARBITER_UNREACHED
+            if arbiter.algorithm != Algorithm.FFSPLIT:
+                return DeviceVote.UNANNOUNCED, obstacle
+            return DeviceVote.FOREIGN if 2 * len(left) >= arbiter.listed else DeviceVote.NONE, obstacle
+        refusal = _witness_refusal(arbiter.answer, self._store, left)
+        return (DeviceVote.WITNESS, Obstacle.VOTERS) if refusal is None else (DeviceVote.NONE, refusal)
+
+
+def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: tuple[NodeId, ...]) -> Obstacle | None:
+    """Return why a witness would not vote for a ring of these members, or None if it would."""
+    stores = store.stores_in(left)
+    if judge(None, stores).vote:  # more than half of the data needs neither the record nor the disk
+        return None
+    if answer is not None and answer.can_write is False:
+        return Obstacle.ARBITER_DISK
+    if answer is None or answer.can_write is None or answer.has_record is None:
+        return Obstacle.ARBITER_UNKNOWN
+    judgment = judge(answer.record if answer.has_record else None, stores)
+    if judgment.vote:
+        return None
+    return Obstacle.NO_RECORD if judgment.reason is Reason.NO_RECORD else Obstacle.NO_PROOF
+
+
+def _combinations(kinds: Sequence[Sequence[NodeId]], count: int) -> Iterator[list[NodeId]]:
+    """Yield each different choice of `count` nodes from groups of interchangeable ones."""
+    if not kinds:
+        yield []
+        return
+    elsewhere = sum(len(each) for each in kinds[1:])
+    for taken in range(min(count, len(kinds[0])), max(0, count - elsewhere) - 1, -1):
+        for rest in _combinations(kinds[1:], count - taken):
+            yield [*kinds[0][:taken], *rest]

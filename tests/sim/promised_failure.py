@@ -1,0 +1,109 @@
+"""Tests the prediction of `status` at the end of a run: breaks the cluster by half, waits, and cuts the power.
+
+Up to two lasting faults are drawn, such as a node that is off, a full disk, or an arbiter that some nodes cannot reach.
+Once the cluster is stable, every member of one ring predicts what may fail. Then one of them, several, or the arbiter
+lose power, and tests/sim/checkers/predictions.py compares the outcome.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from clusterd.node.tolerance import ARBITER, Tolerance, TolerancePredictor
+from tests.sim.checkers import predictions
+from tests.sim.checkers.predictions import Experiment
+from tests.sim.cluster import Cluster
+from tests.sim.fault_plan import Fault
+from tests.sim.history import ACKED, Call
+from transport.ids import NodeId
+
+NEVER = 1e9  # seconds: the end of a lasting fault
+FIRST = 300  # number of the first lasting fault
+SETTLED = 4.0  # seconds until the cluster is stable, unless a probe must find the fault
+PROBED = 38.0  # seconds until every disk has been probed, and a hanging one has been given up
+STEP = 0.25  # seconds between two attempts to write
+
+NODE_FAULTS = {"kill": 4, "disk-full": 2, "disk-broken": 1, "disk-hung": 2, "blank": 1, "partition": 2, "partial": 1}
+ARBITER_FAULTS = {"device-cut": 6, "device-one-way": 2, "device-power": 2, "device-disk": 3, "device-lost": 4}
+_ENDING = ("blank", "device-lost")  # the machine starts again, with an empty disk
+_SLOW = ("disk-full", "disk-broken", "disk-hung", "device-disk", "device-lost")
+
+
+def run(cluster: Cluster) -> int:
+    """Break the cluster, and test one prediction. Return the number of predictions checked. Raises Violation."""
+    plan, clock, random = cluster.plan, cluster.clock, cluster.plan.random("promised failure")
+    faults = _draw_faults(random, cluster.administrator.listed(), plan.settings.quorum.device, clock.now)
+    cluster.faults.schedule(faults)
+    lowering = plan.settings.quorum.last_man_standing_window if plan.settings.quorum.last_man_standing else 0.0
+    stable = PROBED if any(fault.kind in _SLOW for fault in faults) else SETTLED + lowering
+    clock.run(clock.now + 1.0 + stable * plan.settings.slowness)
+    predicted = predict(cluster, _choose_ring(cluster, random))
+    if predicted:
+        failed = _choose_failure(random, predicted)
+        predictions.check(fail(cluster, predicted, failed))
+    return len(predicted)
+
+
+def predict(cluster: Cluster, nodes: Sequence[NodeId]) -> dict[NodeId, Tolerance]:
+    """Return the predictions of those nodes that are running."""
+    hosts = [cluster.hosts[node] for node in nodes]
+    return {host.me: TolerancePredictor(host.node).predict(host.now()) for host in hosts if host.node is not None}
+
+
+def fail(cluster: Cluster, predicted: dict[NodeId, Tolerance], failed: tuple[NodeId, ...]) -> Experiment:
+    """Cut the power of these nodes, and let the other predicting nodes try to write."""
+    clock, started = cluster.clock, cluster.clock.now
+    cluster.log(f"predictions: {predicted}; power fails: {failed}")
+    for node in failed:
+        if node == ARBITER:
+            cluster.arbiter.kill(power=True)
+        else:
+            cluster.hosts[node].kill(power=True)
+    survivors = [cluster.hosts[node] for node in predicted if node not in failed]
+    end = started + predictions.WITHIN * cluster.plan.settings.slowness
+    if ARBITER in failed:  # its last vote counts for a while, which must not be taken for success
+        clock.run(started + predictions.WITHIN / 2)
+    calls: list[Call] = []
+    while survivors and clock.now < end and not any(call.outcome == ACKED for call in calls):
+        if all(call.ended is not None for call in calls):
+            able = [host for host in survivors if host.node is not None and host.node.replica.write_refusal() is None]
+            calls += [cluster.workload.write_at(host.me) for host in able[:3]]
+        clock.run(min(end, clock.now + STEP))
+    members = {member for host in survivors if host.configured is not None for member in host.configured.members}
+    went_on = any(call.outcome == ACKED for call in calls)
+    return Experiment(started, predicted, failed, went_on, helped=not members <= predicted.keys())
+
+
+def _draw_faults(random: Random, nodes: Sequence[NodeId], has_arbiter: bool, now: float) -> list[Fault]:
+    kinds = (NODE_FAULTS if len(nodes) > 1 else {}) | (ARBITER_FAULTS if has_arbiter else {})
+    faults = []
+    for number in range(random.choice((0, 1, 1, 1, 2, 2)) if kinds else 0):
+        kind = random.choices(list(kinds), list(kinds.values()))[0]
+        kinds = {other: often for other, often in kinds.items() if other != "blank"}
+        shuffled = tuple(random.sample(nodes, len(nodes)))
+        several = kind in ("partition", "device-cut", "device-one-way")
+        size = random.randint(1, max(1, len(nodes) - 1)) if several else 1
+        other = shuffled[size:] if kind == "partition" else shuffled[1:2] if kind == "partial" else ()
+        at = now + random.uniform(0.01, 0.5)
+        until = at + 0.3 if kind in _ENDING else NEVER
+        faults.append(Fault(kind, at, until, shuffled[:size], other, float(random.random() < 0.5), FIRST + number))
+    return faults
+
+
+def _choose_ring(cluster: Cluster, random: Random) -> tuple[NodeId, ...]:
+    """Return the members of a ring, preferably of one that can write."""
+    hosts = [host for node in cluster.administrator.listed() if (host := cluster.hosts[node]).configured is not None]
+    writing = [host for host in hosts if host.node is not None and host.node.replica.write_refusal() is None]
+    ring = random.choice(writing or hosts).configured if hosts else None
+    return () if ring is None else ring.members
+
+
+def _choose_failure(random: Random, predicted: dict[NodeId, Tolerance]) -> tuple[NodeId, ...]:
+    """Return one node or the arbiter, or sometimes as many nodes as a member says may fail at once."""
+    count = max(tolerance.count for tolerance in predicted.values())
+    if count > 1 and random.random() < 0.5:
+        return tuple(sorted(random.sample(sorted(predicted), count)))
+    if any(tolerance.arbiter is not None for tolerance in predicted.values()) and random.random() < 0.2:
+        return (ARBITER,)
+    return (random.choice(sorted(predicted)),)
