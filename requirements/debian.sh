@@ -7,6 +7,7 @@ PATH=$PATH:/usr/sbin:/sbin
 # A program or a file, and its package.
 TOOLS="
     systemctl:systemd ip:iproute2 nft:nftables ps:procps strace:strace fusermount3:fuse3 git:git gcc:gcc curl:curl
+    ping:iputils-ping
     unshare:util-linux setpriv:util-linux
     /usr/include/stdio.h:libc6-dev /usr/include/qb/qbipcc.h:libqb-dev
     /usr/share/doc/python3-venv:python3-venv /usr/share/doc/python3-dev:python3-dev

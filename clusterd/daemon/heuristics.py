@@ -10,13 +10,19 @@ import subprocess
 import threading
 import time
 
-from clusterd.host.realtime import start_children_normally
+from clusterd.host.realtime import CAP_NET_RAW, start_children_normally
 
 _POLL = 0.02
 """Seconds between checks of the running commands."""
 KILL_TIMEOUT = 1.0
 """Seconds until a killed command must have ended. One that waits for a failed disk or file server does not end."""
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_WITHOUT_PRIVILEGES = '{ ulimit -r 0; ulimit -l 8192; echo 500 > /proc/self/oom_score_adj; } 2> /dev/null; exec "$@"'
+"""A script that gives up what a command would inherit from the daemon: the rights to real-time priority and to lock all
+memory, and the protection from the OOM killer. Python could do this only after a fork, which blocks the loop."""
+MAX_OUTPUT = 300
+"""The number of bytes at the end of a command's error output that are reported."""
+_PIPE_SIZE = 65536
 
 
 class HeuristicsRun:
@@ -40,30 +46,35 @@ class HeuristicsRun:
         self._stop.set()
 
     def run(self) -> str:
-        """Return the reason for a failure, or "" if all commands exited with 0 in time."""
+        """Return the reason for a failure, with the error output, or "" if all commands exited with 0 in time."""
         for name, process in list(self._stuck.items()):
             if process.poll() is None:
                 return f"{name} was killed in an earlier run, but has not ended"
             del self._stuck[name]
         end = time.monotonic() + self._timeout
         running: dict[str, subprocess.Popen[bytes]] = {}
+        output: dict[str, bytes] = {}
         try:
-            start_children_normally()
+            start_children_normally(keep=[CAP_NET_RAW])
             for name, command in self._commands:
                 running[name] = _start(command)
             while running:
                 for name, process in list(running.items()):
-                    if status := process.poll():
-                        return f"{name} exited with status {status}"
+                    status = process.poll()
+                    output[name] = (output.get(name, b"") + _read_errors(process))[-MAX_OUTPUT:]
+                    if status:
+                        return f"{name} exited with status {status}{_quote(output[name])}"
                     if status == 0:
-                        del running[name]
+                        _close(running.pop(name))
                 if running and (time.monotonic() >= end or self._stop.is_set()):
-                    return f"{', '.join(running)} did not exit within {self._timeout:g} s"
+                    last = b" ".join(output[name] for name in running)[-MAX_OUTPUT:]
+                    return f"{', '.join(running)} did not exit within {self._timeout:g} s{_quote(last)}"
                 self._stop.wait(_POLL if running else 0.0)
         except OSError as error:
             return f"a command cannot be started: {error}"
         finally:
             for name, process in running.items():
+                _close(process)
                 if not _kill(process):
                     self._stuck[name] = process
         return ""
@@ -71,15 +82,36 @@ class HeuristicsRun:
 
 def _start(command: str) -> subprocess.Popen[bytes]:
     """Start a command without the daemon's environment, files and locked memory. Raises OSError."""
-    return subprocess.Popen(
-        shlex.split(command),
+    process = subprocess.Popen(
+        ["/bin/sh", "-c", _WITHOUT_PRIVILEGES, "sh", *shlex.split(command)],
         env={"PATH": _PATH},
         cwd="/",
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        bufsize=0,
         start_new_session=True,
     )
+    assert process.stderr is not None
+    os.set_blocking(process.stderr.fileno(), False)
+    return process
+
+
+def _read_errors(process: subprocess.Popen[bytes]) -> bytes:
+    """Return the error output that has arrived, without waiting."""
+    assert process.stderr is not None
+    return process.stderr.read(_PIPE_SIZE) or b""
+
+
+def _close(process: subprocess.Popen[bytes]) -> None:
+    assert process.stderr is not None
+    process.stderr.close()
+
+
+def _quote(output: bytes) -> str:
+    """Return error output as one printable line after a colon, or "" if there is none."""
+    words = "".join(c if c.isprintable() else " " for c in output.decode(errors="replace")).split()
+    return f": {' '.join(words)}" if words else ""
 
 
 def _kill(process: subprocess.Popen[bytes]) -> bool:

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 
 _SEND_SIGNAL, _OPEN_PROCESS = 424, 434  # system call numbers, the same on all architectures of Debian 12 and later
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
+_AMBIENT, _LOWER = 47, 3  # PR_CAP_AMBIENT, PR_CAP_AMBIENT_LOWER
 _SET_USER = {"x86_64": (116, 119, 117), "aarch64": (159, 149, 147)}  # setgroups, setresgid, setresuid
 
 
@@ -48,6 +49,11 @@ def create_memory_file(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)  # closed on exec
     return _call("memfd_create", name.encode(), _CLOSE_ON_EXEC)
+
+
+def lower_ambient_capability(number: int) -> None:
+    """Stop passing a capability on to the programs that the current thread starts. Raises OSError."""
+    _call("prctl", _AMBIENT, _LOWER, number, 0, 0)
 
 
 def set_thread_user(uid: int, gid: int, groups: Sequence[int]) -> None:

@@ -12,7 +12,9 @@ import gc
 import os
 import resource
 import threading
+from collections.abc import Collection
 
+from clusterd.host import kernel
 from clusterd.host.memory import find_ring_code
 from transport.core import Log
 
@@ -20,6 +22,7 @@ from transport.core import Log
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 RR_PRIORITY = 50
 """A priority above other real-time programs, but below the kernel's watchdog and migration threads (99)."""
+CAP_NET_RAW, CAP_IPC_LOCK = 13, 14
 _NEVER = 2**31 - 1  # the highest threshold of the garbage collector
 _WORKING_SET = 512 << 20  # bytes
 
@@ -48,11 +51,16 @@ def schedule_realtime(log: Log) -> bool:
     return True
 
 
-def start_children_normally() -> None:
-    """Let programs started by this thread run with ordinary priority. The same applies to its new threads.
+def start_children_normally(keep: Collection[int] = ()) -> None:
+    """Let programs started by this thread run with ordinary priority, and without the daemon's ambient capabilities.
 
-    The thread keeps its own priority, because the loop may have to wait for it.
+    The same applies to its new threads. The thread keeps its own priority, because the loop may have to wait for it.
+
+    keep: the numbers of the capabilities that the programs inherit nevertheless.
+    Raises OSError.
     """
+    for capability in _capabilities("CapAmb").difference(keep):
+        kernel.lower_ambient_capability(capability)
     if os.sched_getscheduler(0) == os.SCHED_RR:
         os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_getparam(0))
 
@@ -64,7 +72,7 @@ def lock_memory(log: Log) -> bool:
     if no limit applies, or if the limit is far above what the daemon can use.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)
-    privileged = _has_capability(14)  # CAP_IPC_LOCK: the limit does not apply
+    privileged = CAP_IPC_LOCK in _capabilities("CapEff")  # the limit does not apply
     if not privileged:
         if hard == resource.RLIM_INFINITY or hard >= 8 * _WORKING_SET:
             resource.setrlimit(resource.RLIMIT_MEMLOCK, (hard, hard))
@@ -84,12 +92,11 @@ def lock_memory(log: Log) -> bool:
     return True
 
 
-def _has_capability(bit: int) -> bool:
-    with open("/proc/self/status", encoding="ascii") as status:  # noqa: PTH123
-        for line in status:
-            if line.startswith("CapEff:"):
-                return bool(int(line.split()[1], 16) >> bit & 1)
-    return False
+def _capabilities(kind: str) -> set[int]:
+    """Return one of this thread's sets of capabilities. kind: its name in proc_pid_status(5)."""
+    with open("/proc/thread-self/status", encoding="ascii") as status:  # noqa: PTH123
+        mask = next((int(line.split()[1], 16) for line in status if line.startswith(kind)), 0)
+    return {number for number in range(mask.bit_length()) if mask >> number & 1}
 
 
 def freeze_garbage() -> None:

@@ -18,6 +18,7 @@ from clusterd.daemon import heuristics
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.device import ArbiterConnection
 from clusterd.daemon.heuristics import HeuristicsRun
+from clusterd.host import kernel, realtime
 from quorum.device.client import DeviceClient
 from quorum.device.client_events import VoteChanged
 from quorum.device.credentials import PATH
@@ -179,7 +180,30 @@ def test_heuristics_pass_if_all_commands_succeed_in_time() -> None:
     assert HeuristicsRun((("a", "/bin/true"), ("b", "/bin/true")), 5.0, {}).run() == ""
     assert HeuristicsRun((("a", "/bin/true"), ("b", "/bin/false")), 5.0, {}).run() == "b exited with status 1"
     assert HeuristicsRun(sleep, 0.2, {}).run() == "slow did not exit within 0.2 s"
-    assert "No such file" in HeuristicsRun((("a", "/nonexistent"),), 5.0, {}).run()
+    assert "/nonexistent" in HeuristicsRun((("a", "/nonexistent"),), 5.0, {}).run()
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        (r"echo out; printf 'no\n\033route' >&2; exit 2", "a exited with status 2: no route"),
+        ("head -c 200000 /dev/zero | tr -c x x >&2; exit 1", f"a exited with status 1: {'x' * heuristics.MAX_OUTPUT}"),
+        ("sleep 5 & echo left >&2; exit 1", "a exited with status 1: left"),
+        ("ulimit -r >&2; cat /proc/self/oom_score_adj >&2; exit 1", "a exited with status 1: 0 500"),
+    ],
+    ids=["one line", "bounded", "a child keeps the pipe", "limits"],
+)
+def test_a_failure_has_the_end_of_the_error_output(script: str, reason: str) -> None:
+    assert HeuristicsRun((("a", shlex.join(["/bin/sh", "-c", script])),), 4.0, {}).run() == reason
+
+
+def test_heuristics_inherit_only_the_capability_to_ping(monkeypatch: pytest.MonkeyPatch) -> None:
+    """tests/live/install/test_installed.py checks the result under the real unit."""
+    lowered: list[int] = []
+    monkeypatch.setattr(realtime, "_capabilities", lambda _: {12, 13, 14, 23})
+    monkeypatch.setattr(kernel, "lower_ambient_capability", lowered.append)
+    assert HeuristicsRun((("a", "/bin/true"),), 5.0, {}).run() == ""
+    assert sorted(lowered) == [12, 14, 23]
 
 
 def test_heuristics_fail_while_a_command_cannot_be_killed(monkeypatch: pytest.MonkeyPatch) -> None:

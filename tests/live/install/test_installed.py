@@ -211,6 +211,41 @@ def test_the_life_of_a_cluster_with_systemd(package: Path, tmp_path: Path) -> No
             check_uninstall(two)
 
 
+RIGHTS = """#!/bin/sh
+ping -c 1 pi > /dev/null || exit
+echo rights: $(grep CapPrm /proc/self/status) policy $(cut -d ' ' -f 41 /proc/self/stat) limit $(ulimit -r) \\
+    oom $(cat /proc/self/oom_score_adj) >&2
+exit 3
+"""
+"""A heuristic that pings, and then fails with a description of its rights."""
+
+
+@pytest.mark.system
+@pytest.mark.needs("ping")
+def test_heuristics_can_ping_and_have_no_other_rights_of_the_daemon(package: Path, tmp_path: Path) -> None:
+    """A command's error output is in the journal."""
+    with hosts(tmp_path, ["hp1", "pi"]) as (first, pi):
+        provide_program(first, package)
+        provide_program(pi, package)
+        arbiter = f"{PROGRAM}/bin/clusterd-qnetd", "--socket", "/run/qnetd"
+        pi.run("sh", "-c", f"{' '.join(arbiter)} --state /run/state > /dev/null 2>&1 &")
+        with boot_systemd(first) as one:
+            one.run("sh", "-c", f"echo {pi.address()} pi >> /etc/hosts")
+            one.run("sh", "-c", "cat > /etc/rights && chmod 755 /etc/rights", stdin=RIGHTS)
+            one.run(f"{PROGRAM}/bin/clusterctl", "install")
+            one.run(CTL, "create", "prod")
+            token = pi.run(*arbiter, "invite").stdout.split()[0]
+            one.run(CTL, "qdevice", "setup", "pi", "--token-file", "-", stdin=token)
+            section = r"s|model: net|&\nheuristics {\nmode: on\nexec_a: /etc/rights\n}|"
+            one.run("sed", "-i", f"{section}; s/config_version: .*/config_version: 50/", "/etc/clusterd/corosync.conf")
+            one.run(CTL, "reload")
+            journal = "journalctl", "--unit=clusterd", "--output=cat", "--grep=heuristics: "
+            wait_until(lambda: one.run(*journal, check=False).stdout)
+            assert one.run(*journal).stdout.splitlines()[-1] == (
+                "device: heuristics: a exited with status 3: rights: CapPrm: 0000000000002000 policy 0 limit 0 oom 500"
+            )
+
+
 TERMINAL = """
 import ssl
 from websockets.sync.client import connect
