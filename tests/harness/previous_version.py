@@ -20,10 +20,10 @@ from clusterd.lab import layout, waiting
 from tests.harness.cluster import Cluster, deadline, no_progress
 from tests.harness.processes import ROOT
 
-COMMIT = "77ad829f9252d0160d92faf7673d8e24dd890347"
+COMMIT = "2fba3b2644a8ba454c577e5f497f28854a4954b1"
 """The last released version, with which this one must be compatible. Update it at each release."""
 
-FORMER_LEVEL = 2
+FORMER_LEVEL = 3
 """The highest store level that it supports."""
 
 MARK = "of the version before"
@@ -79,15 +79,15 @@ class OtherVersion:
         text = done.stdout.decode()
         return done.returncode, json.loads(text) if text.strip() else {}, done.stderr.decode()
 
-    def up(self, name: str, directory: Path, *settings: str) -> Cluster:
-        """Start a cluster of three daemons. Its long token timeout keeps the ring stable on a busy machine."""
+    def up(self, name: str, directory: Path, *settings: str, arbiter: bool = False) -> Cluster:
+        """Start three daemons, or two and an arbiter. A long token timeout keeps the ring stable on a busy machine."""
         options = [f"--set={one}" for one in ("system.sched_rr=no", "totem.token=3000", *settings)]
-        self._lab(name, "up", "3", f"--dir={directory}", *options)
+        self._lab(name, "up", *(("2", "--arbiter") if arbiter else ("3",)), f"--dir={directory}", *options)
         lab = layout.load(name)
         assert lab is not None
         cluster = Cluster(name, lab)
         waiting.wait_until_complete(lab, deadline(40.0), no_progress())
-        assert [self.is_running(cluster, node) for node in lab.ids] == [True, True, True]
+        assert all(self.is_running(cluster, node) for node in lab.ids)
         return cluster
 
     def start(self, cluster: Cluster, node: int) -> None:

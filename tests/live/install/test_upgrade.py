@@ -17,6 +17,7 @@ from clusterd import __version__
 from clusterd.client import Client, ClientError, NoDaemon, OutcomeUnknown
 from clusterd.control.responses.status import Quorum
 from clusterd.lab import actions, layout
+from clusterd.lab.layout import ARBITER
 from tests.harness.cluster import Cluster, Row, Writer, check_written, clusterctl
 from tests.harness.hosts import hosts
 from tests.harness.local_mode import run_locally
@@ -135,6 +136,38 @@ def test_an_upgrade_node_by_node_and_back_loses_no_write(former: OtherVersion, c
     assert [former.is_running(cluster, node) for node in (1, 2, 3)] == [False] * 3
     one_by_one(lambda node: former.start(cluster, node), "back")
     assert [former.is_running(cluster, node) for node in (1, 2, 3)] == [True] * 3
+
+
+@pytest.mark.parametrize("order", [(ARBITER, 1, 2), (2, 1, ARBITER)])
+def test_two_nodes_and_their_arbiter_are_upgraded_in_any_order(
+    former: OtherVersion, tmp_path: Path, order: tuple[int, ...]
+) -> None:
+    """The other node writes while one is down. Failures are promised only once the arbiter reports on its disk."""
+    name = f"former-arbiter-{os.getpid()}"
+    try:
+        cluster = former.up(name, tmp_path / "lab", arbiter=True)
+        for machine in order:
+            cluster.stop(machine)
+            staying = 2 if machine == 1 else 1
+            if machine != ARBITER:
+                cluster.wait_ring(staying)
+            cluster.wait_writable(staying)
+            with cluster.client(staying) as client:
+                client.put(f"without-{machine}", b"kept")
+            if machine == ARBITER == order[-1]:
+                assert cluster.status(1)["may_fail"]["nodes"] == []
+            cluster.start(machine)
+            cluster.wait_complete()
+            wait_until(lambda: all(cluster.status(node)["qdevice"]["casting"] for node in (1, 2)), "the votes")
+        promised = {"nodes": [1, 2], "arbiter": True}
+        wait_until(lambda: all(cluster.status(node)["may_fail"] == promised for node in (1, 2)), "the promise")
+        cluster.kill(1)
+        cluster.wait_ring(2)
+        cluster.wait_writable(2)
+        check_written(cluster, 2, {f"without-{machine}": b"kept" for machine in order})
+    finally:
+        if layout.load(name) is not None:
+            actions.down(name, keep=False)
 
 
 @pytest.mark.parametrize(("upgraded", "rotates"), [((1,), 1), ((1, 2), 3)])
