@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C."""
+_UNCHANGED = ("NO_DAEMON", "NO_QUORUM", "TIMEOUT")  # errors that promise that nothing was changed
 
 
 def run() -> NoReturn:
@@ -81,12 +82,15 @@ def _run_parsed(parsed: Parsed) -> int:
     if parsed.command is None:
         return _print_help_or_version(parsed)
     from clusterd.cli.context import CommandContext
-    from clusterd.client.errors import ClientError, Failed, UsageError
+    from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, UsageError, changes
 
-    context = CommandContext(parsed.values, parsed.options)
+    context, before = CommandContext(parsed.values, parsed.options), changes.made
     try:
         return _function(f"{parsed.command.package}.{parsed.command.run}")(context)
     except ClientError as error:
+        if error.code in _UNCHANGED and changes.made != before:
+            hint = "earlier steps of this command have made changes: check the result before running it again"
+            raise OutcomeUnknown(error.message, hint, error.node) from error
         error.hint = context.hint_for(error)
         raise
     except BrokenPipeError:

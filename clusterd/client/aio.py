@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 _RETRY = 0.1  # seconds before the second attempt to reconnect; the first is immediate
 _READING = 30.0  # seconds for a search in the history
+_FIRST_TREE = 30.0  # seconds for a node that has just started to catch up
 _QUARANTINE = 40.0  # seconds for loading a quarantined store
 _MEASURING = 60.0  # extra seconds for measurements, because only a few paths are measured at a time
 
@@ -280,13 +281,20 @@ class AsyncClient(AsyncCalls):
         arguments = {"parts": parts, "conditions": conditions or {}}
         return cast("file_types.Done", await self._write("fs_transaction", arguments, timeout, operation_id))
 
-    def follow(self, known: Mapping[str, Any] | None = None) -> AsyncGenerator[file_types.FollowEvent, None]:
+    async def follow(
+        self, known: Mapping[str, Any] | None = None, *, timeout: float | None = _FIRST_TREE
+    ) -> AsyncGenerator[file_types.FollowEvent, None]:
         """Yield the whole tree, then each change, so callers can keep a copy (see clusterd/handlers/tree_stream.py).
 
-        known: the last mark received on an earlier connection, to continue from there.
-        Only root and the daemon's user may call this. Raises NoDaemon if the daemon exits.
+        known:   the last mark received on an earlier connection, to continue from there.
+        timeout: seconds to wait for each event up to the first mark, or None. A damaged store sends none.
+        Only root and the daemon's user may call this. Raises Timeout, or NoDaemon if the daemon exits.
         """
-        return cast("AsyncGenerator[file_types.FollowEvent, None]", self._stream("fs_follow", {"known": known}))
+        async with contextlib.aclosing(self._stream("fs_follow", {"known": known}, limit=lambda: timeout)) as events:
+            async for event in events:
+                if "mark" in event:
+                    timeout = None
+                yield cast("file_types.FollowEvent", event)
 
     async def cat(
         self, path: str, *, linearizable: bool = False, timeout: float = WRITE_TIMEOUT

@@ -11,7 +11,7 @@ from typing import Any, Self
 
 from clusterd.client import protocol
 from clusterd.client.aioconnection import AsyncConnection
-from clusterd.client.errors import ClientError, Denied, OutcomeUnknown, UsageError
+from clusterd.client.errors import ClientError, Denied, OutcomeUnknown, Timeout, UsageError, changes
 from clusterd.client.protocol import DEFAULT_TIMEOUT, GRACE, Hello
 from clusterd.control.codes import DEFAULT_SOCKET
 
@@ -86,7 +86,7 @@ class AsyncCalls:
             try:
                 return await connection.exchange(operation, arguments or {}, deadline)
             except TimeoutError:
-                raise protocol.no_answer(self.path, seconds) from None
+                raise protocol.no_answer(self.path, seconds, operation) from None
             except OSError as error:
                 if connection is not old:
                     raise protocol.connection_error(self.path, error) from None
@@ -147,9 +147,11 @@ class AsyncCalls:
         check = f"run `clusterctl fs outcome {ident}`" if ident else "check"
         hint = f"the change may have been made: {check} before retrying"
         try:
-            return await connection.exchange(operation, {**arguments, "timeout": timeout}, deadline)
+            answer = await connection.exchange(operation, {**arguments, "timeout": timeout}, deadline)
+            changes.count(operation, arguments)
+            return answer
         except TimeoutError:
-            text = f"no response within {timeout:g} s"
+            text = f"no response to `{operation}` within {timeout:g} s"
         except OSError:
             text = "the daemon closed the connection without responding"
         except protocol.NotClusterd as error:
@@ -160,24 +162,36 @@ class AsyncCalls:
         raise OutcomeUnknown(text, hint, None, operation_id=ident)
 
     async def _stream(
-        self, operation: str, arguments: Mapping[str, Any], *, farewell: bool = False
+        self,
+        operation: str,
+        arguments: Mapping[str, Any],
+        *,
+        farewell: bool = False,
+        limit: protocol.Limit = lambda: None,
     ) -> AsyncGenerator[Mapping[str, Any], None]:
         """Yield the events of one subscription, which has its own connection.
 
         farewell: when the caller stops reading, cancel the subscription and wait until the daemon confirms it.
-        Raises Missed, NoDaemon, or the daemon's error if it refuses the subscription.
+        limit:    returns the seconds within which the next event must arrive, or None.
+        Raises Missed, NoDaemon, Timeout after `limit`, or the daemon's error if it refuses the subscription.
         """
         connection = await AsyncConnection.open(self.path, self.name, self.timeout, self.credential)
         subscribed = False
         try:
             ident = await connection.request(operation, arguments, time.monotonic() + self.timeout)
             while True:
-                message = await connection.receive()
+                seconds = limit() if subscribed else self.timeout
+                message = await connection.receive(None if seconds is None else time.monotonic() + seconds)
                 if message.get("id") == ident:
                     protocol.result_of(message)
                     subscribed = True
                 elif message.get("sub") == ident:
                     yield protocol.event_of(message, connection.hello.node_id)
+        except TimeoutError:
+            if subscribed:
+                text = f"the daemon sent no data for `{operation}` within {limit():g} s"
+                raise Timeout(text, "nothing was changed; run `clusterctl status`", connection.hello.node_id) from None
+            raise protocol.no_answer(self.path, self.timeout, operation) from None
         except OSError as error:
             raise protocol.connection_error(self.path, error) from None
         except (GeneratorExit, asyncio.CancelledError):

@@ -96,8 +96,11 @@ class AsyncConnection:
             await self._send(data)
         return ident
 
-    async def receive(self) -> Mapping[str, Any]:
-        """Return the next message. Raises OSError if the daemon closes the connection."""
+    async def receive(self, deadline: float | None = None) -> Mapping[str, Any]:
+        """Return the next message. Raises OSError if the daemon closes the connection, TimeoutError at the deadline."""
+        if deadline is not None:
+            async with asyncio.timeout(deadline - time.monotonic()):
+                return await self.receive()
         while (message := self._protocol.next_message()) is None:
             data = await self._reader.read(_CHUNK)
             if not data:

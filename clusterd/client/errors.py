@@ -13,6 +13,20 @@ RUNNING = "is clusterd running?"
 """The hint if the daemon's socket does not exist."""
 
 
+class ChangeCounter:
+    """Counts the lasting changes that all clients of this process have made, so that a command knows about them."""
+
+    made = 0
+
+    def count(self, operation: str, arguments: Mapping[str, Any]) -> None:
+        """Count a call that has succeeded, unless it was a check or a message."""
+        if not arguments.get("dry_run") and operation not in ("group_send", "log_write", "join_check", "join_measure"):
+            self.made += 1
+
+
+changes = ChangeCounter()
+
+
 class ClientError(Exception):
     """A failed call. The message is one human-readable sentence.
 

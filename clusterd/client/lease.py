@@ -24,6 +24,11 @@ if TYPE_CHECKING:
 DAEMON_GONE = "this node's daemon has exited"
 
 
+def patience(wait: float | None) -> float | None:
+    """Return the seconds to wait for a lease, or None. Even a request that does not queue must wait for its write."""
+    return protocol.WRITE_TIMEOUT + protocol.GRACE if wait == 0 else wait
+
+
 class Grant:
     """A lease as reported by the daemon. The base class for both clients' leases.
 
@@ -88,19 +93,24 @@ class Lease(Grant):
         self._lost, self.token, self.before = "", 0, 0
         client = self._client
         connection = self._connection = Connection.open(client.path, client.name, client.timeout, client.credential)
-        deadline = time.monotonic() + self._wait if self._wait else None
+        seconds, start, confirmed = patience(self._wait), time.monotonic(), False
+        deadline = None if seconds is None else start + seconds
+        first = start + min(client.timeout, seconds or client.timeout)
         try:
-            self._ident = connection.request("lease", self._arguments, time.monotonic() + client.timeout)
+            self._ident = connection.request("lease", self._arguments, first)
             while not self.token:
-                message = connection.receive(deadline)
+                message = connection.receive(deadline if confirmed else first)
                 if message.get("id") == self._ident:
+                    confirmed = True
                     self._ident = 0 if "error" in message else self._ident
                     protocol.result_of(message)
                 elif lost := self._on_message(message):
                     raise Failed(f"lease {self.name}: {lost}")
         except TimeoutError:
             self.release()
-            raise self.timed_out(self._wait or client.timeout) from None
+            if not confirmed and first != deadline:
+                raise protocol.no_answer(client.path, client.timeout, "lease") from None
+            raise self.timed_out(seconds or 0) from None
         except OSError as error:
             self.release()
             raise protocol.connection_error(client.path, error) from None

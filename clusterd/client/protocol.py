@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from clusterd.client.errors import (
@@ -28,6 +28,9 @@ FRESH = 1.0
 records than can be written in this time."""
 GRACE = 0.25
 """Seconds to wait beyond a call's timeout. The daemon applies that timeout too, and its answer is more precise."""
+
+Limit = Callable[[], float | None]
+"""Returns the seconds within which the next event of a stream must arrive, or None."""
 
 _MAX_MESSAGE = 64 << 20
 _MAX_ITEMS = 1 << 20
@@ -220,7 +223,7 @@ def event_of(message: Mapping[str, Any], node: int) -> Mapping[str, Any]:
     return event
 
 
-BUSY = "the daemon may be hung or very busy"
+BUSY = "nothing was changed; the daemon may be hung or very busy"
 """The hint if a process has the socket open but does not answer."""
 
 
@@ -240,6 +243,6 @@ def connection_error(path: str, error: OSError, seconds: float | None = None) ->
     return NoDaemon(f"{path}: {error.strerror or error}")
 
 
-def no_answer(path: str, seconds: float | None) -> NoDaemon:
+def no_answer(path: str, seconds: float | None, operation: str = "") -> NoDaemon:
     span = f" within {seconds:g} s" if seconds is not None else ""
-    return NoDaemon(f"no response on {path}{span}", BUSY)
+    return NoDaemon(f"no response on {path}{span}" + (f" to the request `{operation}`" if operation else ""), BUSY)

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 _RETRY = 0.1  # seconds before the second attempt to reconnect; the first is immediate
 _READING = 30.0  # seconds for a search in the history
+_FIRST_TREE = 30.0  # seconds for a node that has just started to catch up
 _QUARANTINE = 40.0  # seconds for loading a quarantined store
 _MEASURING = 60.0  # extra seconds for measurements, because only a few paths are measured at a time
 
@@ -274,13 +275,20 @@ class Client(Calls):
         arguments = {"parts": parts, "conditions": conditions or {}}
         return cast("file_types.Done", self._write("fs_transaction", arguments, timeout, operation_id))
 
-    def follow(self, known: Mapping[str, Any] | None = None) -> Generator[file_types.FollowEvent, None, None]:
+    def follow(
+        self, known: Mapping[str, Any] | None = None, *, timeout: float | None = _FIRST_TREE
+    ) -> Generator[file_types.FollowEvent, None, None]:
         """Yield the whole tree, then each change, so callers can keep a copy (see clusterd/handlers/tree_stream.py).
 
-        known: the last mark received on an earlier connection, to continue from there.
-        Only root and the daemon's user may call this. Raises NoDaemon if the daemon exits.
+        known:   the last mark received on an earlier connection, to continue from there.
+        timeout: seconds to wait for each event up to the first mark, or None. A damaged store sends none.
+        Only root and the daemon's user may call this. Raises Timeout, or NoDaemon if the daemon exits.
         """
-        return cast("Generator[file_types.FollowEvent, None, None]", self._stream("fs_follow", {"known": known}))
+        with contextlib.closing(self._stream("fs_follow", {"known": known}, limit=lambda: timeout)) as events:
+            for event in events:
+                if "mark" in event:
+                    timeout = None
+                yield cast("file_types.FollowEvent", event)
 
     def cat(self, path: str, *, linearizable: bool = False, timeout: float = WRITE_TIMEOUT) -> file_types.FileData:
         """Read a file.

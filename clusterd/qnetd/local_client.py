@@ -10,10 +10,12 @@ from typing import Any
 
 from clusterd.client.errors import Failed, NoDaemon, from_wire
 from clusterd.control import sockets
+from clusterd.host.deadlines import timed_out
 
 SOCKET = "/run/clusterd-qnetd/clusterd-qnetd.sock"
 _TIMEOUT = 90.0
 """Seconds to wait for an answer. The arbiter may have to create a certificate on a small computer."""
+_QUERIES, _QUERY_TIMEOUT = ("status", "authority"), 10.0
 
 
 class NoArbiter(NoDaemon):
@@ -22,13 +24,18 @@ class NoArbiter(NoDaemon):
 
 def ask(path: str, request: str, **arguments: Any) -> dict[str, Any]:
     """Send a request to the arbiter on this host and return its answer. Raises ClientError."""
+    changes = request not in _QUERIES
+    seconds = _TIMEOUT if changes else _QUERY_TIMEOUT
     try:
-        with sockets.connect(path, _TIMEOUT) as connection, connection.makefile("rwb") as stream:
+        with sockets.connect(path, seconds) as connection, connection.makefile("rwb") as stream:
             stream.write(json.dumps({"request": request, **arguments}).encode() + b"\n")
             stream.flush()
             answer: dict[str, Any] = json.loads(stream.readline())
     except (FileNotFoundError, ConnectionRefusedError):
         raise NoArbiter("clusterd-qnetd is not running on this host", "run `systemctl start clusterd-qnetd`") from None
+    except (TimeoutError, BlockingIOError) as error:  # the second: it has not even accepted the connection
+        problem = f"clusterd-qnetd did not respond to `{request}`"
+        raise timed_out(problem, seconds, changes and isinstance(error, TimeoutError)) from None
     except (OSError, ValueError) as error:
         raise Failed(f"clusterd-qnetd does not answer: {error}", "see: journalctl -u clusterd-qnetd") from None
     if "error" in answer:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import ipaddress
-import socket
 from collections.abc import Mapping
 
 from clusterd.client import UsageError
 from clusterd.config.values import parse_ip
 from clusterd.host import resolver
+from clusterd.host.deadlines import look_up
 from clusterd.host.interfaces import InterfaceAddress, list_addresses
 from clusterd.setup.names import LinkAddress
 
@@ -40,7 +40,7 @@ def resolve_address(name: str, ip_version: str) -> str | None:
     if (ip := parse_ip(name)) is not None:
         return ip
     try:
-        return resolver.choose_address(socket.getaddrinfo(name, None, type=socket.SOCK_DGRAM), ip_version)
+        return resolver.choose_address(look_up(name), ip_version)
     except OSError:
         return None
 

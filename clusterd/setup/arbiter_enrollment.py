@@ -17,7 +17,7 @@ from clusterd.admission import tokens
 from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.host.tls import WRONG_TIME, client_context
 from clusterd.setup import certificates
-from clusterd.setup.https_client import CONNECT_TIMEOUT, connection_error
+from clusterd.setup.https_client import connection_error, open_connection
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from quorum.device.frames import FrameSplitter
 from quorum.device.wire import KINDS, Kind, Message, decode, encode
@@ -79,7 +79,7 @@ def connect(host: str, port: int, cluster: str, permission: str | DeviceCredenti
     """
     where = f"{host}, port {port}"
     try:
-        with socket.create_connection((host, port), CONNECT_TIMEOUT) as connection:
+        with open_connection(host, port) as connection:
             connection.settimeout(TIMEOUT)
             _start_tls(connection, cluster)
             with _context(permission).wrap_socket(connection, server_hostname=SERVER_NAME) as secured:
@@ -108,8 +108,9 @@ def _start_tls(connection: socket.socket, cluster: str) -> None:
 
 def _receive(connection: socket.socket, expected: Kind) -> Message:
     """Return the next message. Raises WireError if it is not of the expected kind, and OSError."""
-    frames = FrameSplitter(KINDS)
+    frames, deadline = FrameSplitter(KINDS), time.monotonic() + TIMEOUT
     while (frame := frames.next_frame()) is None:
+        connection.settimeout(max(0.001, deadline - time.monotonic()))  # the answer may arrive byte by byte
         data = connection.recv(4096)
         if not data:
             raise WireError("the connection was closed")

@@ -10,7 +10,6 @@ for a node that is no longer listed, the authority and all certificates are repl
 from __future__ import annotations
 
 import datetime as dt
-import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,6 +17,7 @@ from typing import Any
 from clusterd.admission import tokens
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
+from clusterd.host.deadlines import full_name
 from clusterd.setup import certificates
 from clusterd.setup.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
 
@@ -215,4 +215,4 @@ def transaction_steps(made: RenewalPlan) -> list[dict[str, Any]]:
 
 def _domain() -> str:
     """Return this host's domain, or "" if it has none."""
-    return socket.getfqdn().partition(".")[2].removesuffix("localdomain")
+    return full_name().partition(".")[2].removesuffix("localdomain")

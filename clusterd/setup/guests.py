@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from clusterd.client import Client, Conflict
+from clusterd.host.deadlines import call_within
 from clusterd.setup.migration import programs
 from clusterd.setup.processes import service
 from clusterd.state import old_cluster
@@ -42,11 +43,15 @@ def find_guests(place: NodePaths, names: Collection[str]) -> Guests:
     )
 
 
+_PMXCFS_TIMEOUT = 10.0  # seconds
+
+
 def check_no_pmxcfs_guests(place: NodePaths) -> None:
     """Raise Conflict if pmxcfs has guests on this host, because clusterd's files would replace their configurations."""
     if not place.is_default or not programs.is_running(programs.PMXCFS):
         return
-    listed = json.loads(read_if_present(service.MOUNT / ".vmlist") or b"{}").get("ids", {})
+    data = call_within(_PMXCFS_TIMEOUT, lambda: read_if_present(service.MOUNT / ".vmlist"), "pmxcfs did not respond")
+    listed = json.loads(data or b"{}").get("ids", {})
     if listed:
         text = f"pmxcfs has guests on this host ({join_first(sorted(map(int, listed)))}), which clusterd would hide"
         hint = "back them up and remove them, or move them with their cluster: run `clusterctl import`"

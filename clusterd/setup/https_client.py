@@ -5,24 +5,28 @@ No data is sent until the member has presented the expected certificate.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import http.client
 import json
 import socket
 import ssl
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, TypeVar
 
-from clusterd.client import Denied, Failed, UsageError
+from clusterd.client import Denied, Failed, OutcomeUnknown, UsageError
 from clusterd.client.errors import from_wire
 from clusterd.config.defaults import WEB_PORT
 from clusterd.host import proxmox, resolver
+from clusterd.host.deadlines import NAME_TIMEOUT, call_within
 
 CONNECT_TIMEOUT = 5.0
 """Seconds within which a connection must be established."""
 TIMEOUT = 40.0
 """Seconds within which a reply must arrive. The members may first have to agree on a configuration change."""
 _MOST = 4 << 20
+_CHANGES = (("POST", "/join"), ("POST", "/join/back"))
+_T = TypeVar("_T")
 
 Trust = Callable[[str], bool]
 """Returns True if a certificate with this fingerprint may be trusted."""
@@ -46,7 +50,8 @@ class HttpsClient:
     def post(self, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
         """Send a request and return the reply.
 
-        Raises Failed if there is no reply, Denied for an unexpected certificate, and any error that the member returns.
+        Raises Failed, Timeout or OutcomeUnknown if there is no reply, Denied for an unexpected certificate, and any
+        error that the member returns.
         """
         return self._call("POST", path, json.dumps(body).encode())
 
@@ -54,13 +59,10 @@ class HttpsClient:
         connection = http.client.HTTPSConnection(self.host, self.port, timeout=CONNECT_TIMEOUT, context=_context())
         where = f"{self.host}, port {self.port}"
         try:
-            connection.connect()
+            connect_within(self.host, self.port, connection.connect)
             assert isinstance(connection.sock, ssl.SSLSocket)
-            connection.sock.settimeout(TIMEOUT)
             self._check(connection.sock.getpeercert(binary_form=True) or b"")
-            connection.request(method, path, body, {"Content-Type": "application/json"})
-            answer = connection.getresponse()
-            data = answer.read(_MOST)
+            answer, data = _exchange(connection, method, path, body)
         except ssl.SSLError as error:
             text = f"{where} does not use HTTPS, or has no certificate yet ({error.reason or error})"
             raise Failed(text, "check the log of clusterd-web on that host") from None
@@ -101,8 +103,8 @@ def find_port(host: str, port: int) -> int:
         return port
     probe = http.client.HTTPSConnection(host, port, timeout=CONNECT_TIMEOUT, context=_context())
     try:
-        probe.request("HEAD", "/")
-        server = probe.getresponse().getheader("Server", "")
+        connect_within(host, port, probe.connect)
+        server = _exchange(probe, "HEAD", "/", None, CONNECT_TIMEOUT)[0].getheader("Server", "")
     except (ssl.SSLError, http.client.HTTPException):
         return port  # HttpsClient reports it
     except OSError as error:
@@ -115,9 +117,46 @@ def find_port(host: str, port: int) -> int:
 def check_reachable(host: str, port: int) -> None:
     """Check that the port is open, before the user is asked for a password. Raises Failed."""
     try:
-        socket.create_connection((host, port), CONNECT_TIMEOUT).close()
+        open_connection(host, port).close()
     except OSError as error:
         raise connection_error(host, port, error) from None
+
+
+def open_connection(host: str, port: int) -> socket.socket:
+    """Return a TCP connection. Raises OSError and Timeout."""
+    return connect_within(host, port, lambda: socket.create_connection((host, port), CONNECT_TIMEOUT))
+
+
+def connect_within(host: str, port: int, connect: Callable[[], _T]) -> _T:
+    """Limit the time for a connection, because a socket's timeout does not apply to the lookup of the name."""
+    return call_within(NAME_TIMEOUT + CONNECT_TIMEOUT, connect, f"{host}, port {port} was not resolved and reached")
+
+
+def _exchange(
+    connection: http.client.HTTPSConnection, method: str, path: str, body: bytes | None, seconds: float | None = None
+) -> tuple[http.client.HTTPResponse, bytes]:
+    """Send a request and read the whole reply within `seconds`, by default TIMEOUT, however slowly it arrives.
+
+    Raises OSError, HTTPException and Timeout. If the request changes the cluster, raises OutcomeUnknown instead.
+    """
+    sock, where, changes = connection.sock, f"{connection.host}, port {connection.port}", (method, path) in _CHANGES
+
+    def exchange() -> tuple[http.client.HTTPResponse, bytes]:
+        connection.request(method, path, body, {"Content-Type": "application/json"})
+        answer = connection.getresponse()
+        return answer, answer.read(_MOST)
+
+    sock.settimeout(None)
+    try:
+        return call_within(seconds or TIMEOUT, exchange, f"{where} did not reply", changes=changes)
+    except (OSError, http.client.HTTPException):
+        if changes:
+            text = f"the connection to {where} was lost before the reply"
+            raise OutcomeUnknown(text, "the change may have been made: run `clusterctl nodes` on that host") from None
+        raise
+    finally:
+        with contextlib.suppress(OSError):
+            socket.socket.shutdown(sock, socket.SHUT_RDWR)  # ends the thread, which would block `close`
 
 
 def connection_error(host: str, port: int, error: Exception, service: str = "clusterd-web") -> Failed:

@@ -12,12 +12,12 @@ from __future__ import annotations
 import os
 import pwd
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from clusterd.client import Client, Failed
+from clusterd.host.deadlines import full_name, run_command
 from clusterd.setup.processes.service import MOUNT
 from clusterd.setup.ssh_keys import AUTHORIZED_KEYS, KNOWN_HOSTS, NodeKeys, share_keys
 
@@ -41,7 +41,7 @@ def share(client: Client, dry_run: bool = False) -> list[str]:
     """
     made = []
     (me,) = [node for node in client.status()["nodes"] if node["local"]]
-    names = {*me["addresses"], socket.getfqdn(me["name"])}
+    names = {*me["addresses"], full_name(me["name"])}
     if (keys := read_keys(me["name"], names)) is None:
         made.append("an SSH key for root")
         if not dry_run:
@@ -69,7 +69,7 @@ def create_root_key() -> None:
     command = ["ssh-keygen", "-q", "-t", "rsa", "-b", "4096", "-N", "", "-f", str(home() / "id_rsa")]
     if shutil.which(command[0]) is None:
         raise Failed("ssh-keygen is missing", "install openssh-client")
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    done = run_command(command, changes=True)
     if done.returncode:
         raise Failed(f"cannot create a key for root: {(done.stderr or done.stdout).strip()}")
 
@@ -118,7 +118,7 @@ def _server_settings() -> dict[str, str]:
     if program is None:
         return {}
     command = [program, "-T", "-C", "user=root,host=localhost,addr=127.0.0.1"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = run_command(command, changes=False)
     pairs = (line.partition(" ") for line in done.stdout.splitlines())
     return {name: value for name, _, value in pairs}
 

@@ -6,12 +6,14 @@ import json
 import os
 import tempfile
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import format_size
 from clusterd.client import ClientError, Denied, UsageError
+from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
 from guests.cli.session import Session, command
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management
@@ -78,7 +80,8 @@ def _order(context: CommandContext, source: _Source | None) -> dict[str, Any]:
 def _examine(path: str) -> _Source:
     """Describe an image. One that refers to other files is refused: they could be any files of this host."""
     path = str(Path(path).resolve(strict=True))
-    info = json.loads(run_program("qemu-img", "info", "--output=json", path))
+    read = partial(run_program, "qemu-img", "info", "--output=json", path)
+    info = json.loads(call_within(PROGRAM_TIMEOUT, read, f"qemu-img did not read {path}"))
     details = info.get("format-specific", {}).get("data", {})
     others = [one["filename"] for one in details.get("extents", ()) if one["filename"] != path]
     if "backing-filename" in info or "data-file" in details or others:

@@ -15,13 +15,15 @@ from typing import Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import command_name, printable, write
 from clusterd.cli.steps import Steps, confirm
-from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum
+from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
 from clusterd.setup.audit import describe_user
 from guests.cluster import tree
-from guests.cluster.calls import Call, Exchange, open_exchange
+from guests.cluster.calls import Call, Exchange, Message, open_exchange
 from guests.cluster.overview import require_own_management
 from guests.cluster.tree import Guest
 
+SILENCE = 300.0
+"""Seconds to wait for an operation that reports nothing, for example because a storage hangs or quorum is lost."""
 _LOG_EVERY = 5  # of the lines of progress, if they cannot replace each other
 
 
@@ -72,13 +74,13 @@ class Session:
         quiet: print only warnings.
         """
         exchange, node = await self.exchange(), await tree.require_node(self.cluster, name)
-        loop = asyncio.get_running_loop()
+        loop, seconds = asyncio.get_running_loop(), SILENCE + (arguments.get("timeout") or 0)
         async with exchange.call(node, operation, describe_user(), **arguments) as call:
             self._calls.add(call)
             with suppress(RuntimeError, ValueError):  # another program runs the command in a thread
                 loop.add_signal_handler(signal.SIGINT, self._on_interrupt)
             try:
-                while (message := await call.receive()).kind != "done":
+                while (message := await _receive(call, operation, seconds)).kind != "done":
                     if message.kind == "warning" or not quiet:
                         self._show(message.kind, str(message.fields.get("text", "")))
                 return message.fields
@@ -141,6 +143,17 @@ class Session:
         if self._progress and sys.stdout.isatty():
             write("\r\x1b[2K")
         self._progress = 0
+
+
+async def _receive(call: Call, operation: str, seconds: float) -> Message:
+    """Wait for the next message. Raises OutcomeUnknown after `seconds`, but lets the operation continue."""
+    try:
+        async with asyncio.timeout(seconds):
+            return await call.receive()
+    except TimeoutError:
+        call.finished = True
+        text = f"{call.name} has reported no progress of `{operation}` for {seconds:g} s"
+        raise OutcomeUnknown(text, "the operation continues: run `clusterctl guest list` to see its outcome") from None
 
 
 def command(function: Callable[[Session], Awaitable[int]]) -> Callable[[CommandContext], int]:

@@ -1,7 +1,7 @@
 """Lets commands and services call the service of any node, through one closed process group of clusterd.
 
 The daemon admits only users who may change the cluster, and encrypts the messages. It also reports when a process or
-its node is gone, so a call needs no timeout once it has been accepted.
+its node is gone. A process that hangs is found by a request for the operation `ping`, which every version accepts.
 
 Each message is msgpack: [VERSION, id of the call, id of the called node, sent by the caller, kind, fields]. The caller
 sends `request`, and the service answers `accepted`. Then both may send other kinds, until the service sends `done` or
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgpack
 
-from clusterd.client import AsyncClient, ClientError, Failed, LimitExceeded, OutcomeUnknown
+from clusterd.client import AsyncClient, ClientError, Failed, LimitExceeded, OutcomeUnknown, Timeout
 from clusterd.client.errors import from_wire
 from guests.cluster.problems import START_HINT
 
@@ -54,6 +54,7 @@ class Call:
     peer:      the process on the other side; None until the service has accepted the call.
     lost:      the other side has gone. Messages that it sent before can still be read.
     cancelled: the caller has asked to abort the operation.
+    received:  the number of messages from the other side.
     """
 
     def __init__(self, exchange: Exchange, ident: bytes, node: int, name: str, peer: Member | None) -> None:
@@ -61,6 +62,7 @@ class Call:
         self.key = ident, peer is None
         self.node, self.name, self.peer = node, name, peer
         self.lost = self.cancelled = self.finished = False
+        self.received = 0
         self._inbox: deque[Message] = deque()
         self._changed = asyncio.Event()
 
@@ -104,6 +106,7 @@ class Call:
         return message.fields
 
     def on_message(self, message: Message) -> None:
+        self.received += 1
         self.cancelled |= message.kind == "cancel"
         self.finished |= message.kind in ("done", "error")
         if len(self._inbox) < _MAX_WAITING or self.finished:
@@ -166,17 +169,35 @@ class Exchange:
             raise Failed(f"clusterd-guests is not running on {name}", f"on {name}, run `{START_HINT}`") from None
         call = Call(self, os.urandom(16), node["id"], f"clusterd-guests on {name}", None)
         self._calls[call.key] = call
+        watching = asyncio.create_task(self._watch(call))
         try:
-            await call.send("request", operation=operation, arguments=arguments, user=user)
-            try:
-                await asyncio.wait_for(call.expect("accepted"), ACCEPT_TIMEOUT)
-            except TimeoutError:
-                raise ContactLost(f"{call.name} does not respond", f"on {name}, run `{START_HINT}`") from None
+            if not await _request(call, operation=operation, arguments=arguments, user=user):
+                raise ContactLost(f"{call.name} does not respond", f"on {name}, run `{START_HINT}`")
             yield call
         finally:
+            watching.cancel()
             del self._calls[call.key]
             if not call.finished:
-                await call.send("cancel")
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(ACCEPT_TIMEOUT):
+                        await call.send("cancel")
+
+    async def _watch(self, call: Call) -> None:
+        """End a call whose service, or the daemon in between, has stopped responding."""
+        while not call.lost:
+            received = call.received
+            await asyncio.sleep(ACCEPT_TIMEOUT)
+            if call.received != received:
+                continue
+            ping = Call(self, os.urandom(16), call.node, call.name, None)
+            self._calls[ping.key] = ping
+            try:
+                with suppress(ClientError):
+                    await _request(ping, operation="ping", arguments={})
+            finally:
+                del self._calls[ping.key]
+            if not ping.received and call.received == received:
+                call.on_lost()
 
     async def ask(self, node: Node, operation: str, /, **arguments: Any) -> dict[str, Any]:
         """Call a node's service and return the result. See `call`."""
@@ -215,15 +236,29 @@ class Exchange:
             self._on_request(call, message.fields)
 
 
+async def _request(call: Call, **fields: Any) -> bool:
+    """Send a request. Return False if the service does not accept it within ACCEPT_TIMEOUT. Raises ContactLost."""
+    try:
+        async with asyncio.timeout(ACCEPT_TIMEOUT):
+            await call.send("request", **fields)
+            await call.expect("accepted")
+    except TimeoutError:
+        return False
+    return True
+
+
 @asynccontextmanager
 async def open_exchange(cluster: AsyncClient) -> AsyncIterator[Exchange]:
-    """Join the group for the duration of a command. Raises Denied and NoDaemon."""
+    """Join the group for the duration of a command. Raises Denied, NoDaemon and Timeout."""
     exchange = Exchange(cluster)
     following, joining = asyncio.create_task(exchange.follow()), asyncio.create_task(exchange.joined.wait())
     try:
-        await asyncio.wait((following, joining), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((following, joining), timeout=ACCEPT_TIMEOUT, return_when=asyncio.FIRST_COMPLETED)
         if following.done():
             following.result()
+        if not joining.done():
+            text = f"the daemon did not connect this command to clusterd-guests within {ACCEPT_TIMEOUT:g} s"
+            raise Timeout(text, "nothing was changed; run `clusterctl status`")
         yield exchange
     finally:
         for task in (following, joining):

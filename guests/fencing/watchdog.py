@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+from clusterd.host.deadlines import systemctl
 from guests.fencing.timing import MAX_WATCHDOG
 
 HINT = f"set RuntimeWatchdogSec={MAX_WATCHDOG} in /etc/systemd/system.conf, then run `systemctl daemon-reexec`"
@@ -19,8 +19,8 @@ def find_obstacle() -> str:
     devices = sorted(_DEVICES.glob("watchdog*"))
     if not devices:
         return "it has no watchdog device: load the driver of its mainboard, or the module softdog"
-    asked = ["systemctl", "show", "--value", "--property=RuntimeWatchdogUSec"]
-    if subprocess.run(asked, capture_output=True, text=True, check=False).stdout.strip() in ("", "0", "infinity"):
+    asked = systemctl("show", "--value", "--property=RuntimeWatchdogUSec")
+    if asked.stdout.strip() in ("", "0", "infinity"):
         return f"systemd does not use its watchdog: {HINT}"
     for device in devices:
         with suppress(OSError, ValueError):

@@ -8,7 +8,7 @@ from typing import Any
 
 from pydantic import ConfigDict, ValidationError, validate_call
 
-from clusterd.client import ClientError, Failed, UsageError
+from clusterd.client import ClientError, Failed, OutcomeUnknown, UsageError
 from guests.cluster.calls import Call
 from guests.cluster.overview import require_own_management
 from guests.service import arrival, console, creation, departure, power, protecting, replication, takeover
@@ -41,6 +41,9 @@ OPERATIONS: dict[str, Operation] = {
 """Each takes the host, the caller, and the arguments of the request, which are checked against its annotations."""
 
 
+_CHECK = "see its log, and run `clusterctl guest list` to see what was changed"
+
+
 def on_request(host: Host, call: Call, request: dict[str, Any]) -> None:
     host.spawn(_answer(host, call, request))
 
@@ -54,7 +57,7 @@ async def _answer(host: Host, call: Call, request: dict[str, Any]) -> None:
             kind, fields = "error", as_client_error(error).as_dict()
         except Exception:
             host.log.exception("internal error")
-            kind, fields = "error", Failed("internal error in clusterd-guests", "see its log").as_dict()
+            kind, fields = "error", OutcomeUnknown("internal error in clusterd-guests", _CHECK).as_dict()
         await host.publish()  # so that the caller's next command sees the result
         await call.send(kind, **fields)
     finally:

@@ -66,7 +66,10 @@ def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> N
         lease = client.lease(LOCK, text="clusterctl restart", wait=left)
         try:
             held.enter_context(lease)
-        except NoQuorum:
+        except NoQuorum as error:  # a quorate node whose store is read-only
+            if deadline is not None and time.monotonic() >= deadline:
+                raise Timeout(f"{error.message}; nothing was changed", "run clusterctl status") from None
+            time.sleep(_INTERVAL)
             continue
         while not lease.lost:
             status = client.status()

@@ -17,6 +17,7 @@ from types import TracebackType
 
 from clusterd.cli.output import print_error
 from clusterd.client import ClientError, Failed
+from clusterd.host.deadlines import PROGRAM_TIMEOUT
 
 _DEFAULTS = ("sensible-editor", "editor", "nano", "vi")
 _YOURS = "yours"
@@ -92,11 +93,12 @@ class PrivateCopy:
                     data += b"\n"  # otherwise diff3 would append a marker to the last line
                 names.append(self._create_file(data))
             labels = ("-L", _YOURS, "-L", "before", "-L", writer)
-            done = subprocess.run(["diff3", "-m", "-E", *labels, *names], capture_output=True, check=False)
+            command = ["diff3", "-m", "-E", *labels, *names]
+            done = subprocess.run(command, capture_output=True, check=False, timeout=PROGRAM_TIMEOUT)
             if done.returncode > 1:
                 raise Failed("cannot merge the two versions: they are not text files")
             self._write(done.stdout)
-        except OSError as error:
+        except (OSError, subprocess.TimeoutExpired) as error:
             raise Failed(f"cannot merge the two versions: {error}") from None
         finally:
             for name in names:

@@ -13,6 +13,7 @@ from clusterd.cli.steps import prompt_secret, read_secret
 from clusterd.client import Client, NoDaemon, UsageError
 from clusterd.client.errors import RUNNING, Failed
 from clusterd.host import interfaces
+from clusterd.host.deadlines import look_up
 from clusterd.netcheck import findings as verdict
 from clusterd.netcheck import one_time_code
 from transport.ids import FIRST_PORT, MAX_LINKS
@@ -125,7 +126,6 @@ def _split(text: str) -> tuple[str, str]:
 
 
 def _resolve(name: str) -> str:
-    import socket
 
     from clusterd.config.values import parse_ip
     from clusterd.host.resolver import missing_interface
@@ -136,7 +136,7 @@ def _resolve(name: str) -> str:
     if known is not None:
         return known
     try:
-        return str(socket.getaddrinfo(name, None, type=socket.SOCK_DGRAM)[0][4][0])
+        return str(look_up(name)[0][4][0])
     except OSError as error:
         raise Failed(f"cannot resolve {name}: {error.strerror}") from None
 

@@ -100,6 +100,7 @@ def _is_enabled(unit: str) -> bool:
 def find_listener(name: str) -> int | None:
     """Return the id of the process that accepts programs for a service, or None if there is none."""
     with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)  # a listener that hangs has a full backlog
         try:
             probe.connect(b"\0" + name.encode().ljust(_ABSTRACT_NAME, b"\0"))
         except OSError:

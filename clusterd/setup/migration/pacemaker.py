@@ -7,9 +7,9 @@ another cluster stack.
 from __future__ import annotations
 
 import re
-import subprocess
 from xml.etree import ElementTree
 
+from clusterd.host.deadlines import run_command
 from clusterd.setup.migration import programs
 from clusterd.setup.migration.programs import PACEMAKER
 
@@ -55,4 +55,4 @@ def is_complete(nodes: int) -> bool:
     states = [(one.get("type"), one.get("online"), one.get("pending")) for one in status.findall("./nodes/node")]
     if states.count(_ONLINE) < nodes:
         return False
-    return subprocess.run(["crm_resource", "--wait", "--timeout=60s"], capture_output=True, check=False).returncode == 0
+    return run_command(["crm_resource", "--wait", "--timeout=60s"], changes=False, timeout=90.0).returncode == 0

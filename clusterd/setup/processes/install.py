@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import pwd
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from clusterd.client import Failed, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.server.credentials import WEB_USER
 from clusterd.host import extensions
+from clusterd.host.deadlines import run_command
 from clusterd.setup.processes import replaced_units
 from clusterd.setup.processes.service import ReportStep, has_systemd, systemctl
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE, USER, node_paths, require_root
@@ -185,9 +185,7 @@ def _check_daemon_user() -> None:
     program = Path(sys.prefix, "bin", "clusterd")
     command = [str(program), "--version"]
     try:
-        done = subprocess.run(
-            command, user=user.pw_uid, group=user.pw_gid, extra_groups=[], cwd="/", capture_output=True, check=False
-        )
+        done = run_command(command, changes=False, user=user.pw_uid, group=user.pw_gid, extra_groups=[], cwd="/")
         worked = done.returncode == 0
     except OSError:
         worked = False
@@ -257,6 +255,6 @@ def _write(path: Path, text: str) -> None:
 def _run(*command: str) -> None:
     if shutil.which(command[0]) is None:
         raise Failed(f"{command[0]} is not installed on this host")
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = run_command(command, changes=True)
     if done.returncode:
         raise Failed(f"{' '.join(command)}: {done.stderr.strip()}")

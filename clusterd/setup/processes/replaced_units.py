@@ -8,11 +8,11 @@ in a cluster: until then, another cluster may still run on corosync here.
 from __future__ import annotations
 
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import clusterd
+from clusterd.host.deadlines import systemctl
 from clusterd.state.node_paths import DEFAULT_CONFIG
 
 UNITS = ("corosync.service", "pve-cluster.service")
@@ -106,4 +106,4 @@ def _systemctl(*words: str) -> int:
     """Run systemctl and return its exit status. Without a running systemd, do nothing."""
     if not Path("/run/systemd/system").is_dir():  # such as in an image under construction
         return 1
-    return subprocess.run(["systemctl", *words], capture_output=True, check=False).returncode
+    return systemctl(*words).returncode

@@ -7,7 +7,6 @@ import errno
 import os
 import pwd
 import socket
-import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.control import sockets
 from clusterd.control.server.credentials import WEB_USER, peer_of
 from clusterd.host import proxmox
+from clusterd.host.deadlines import systemctl as systemctl
 from clusterd.setup.processes import detached, mount_point, replaced_units
 from clusterd.setup.processes.program import module_command
 from clusterd.state.node_paths import NodePaths
@@ -269,8 +269,3 @@ def _check_web_port(place: NodePaths) -> str | None:
 
 def _has_unit(unit: str) -> bool:
     return systemctl("cat", f"{unit}.service").returncode == 0
-
-
-def systemctl(*words: str) -> subprocess.CompletedProcess[str]:
-    """Run systemctl and return its status and output."""
-    return subprocess.run(["systemctl", *words], capture_output=True, text=True, check=False)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.client import Conflict, Denied, Failed, NotFound, UsageError
+from clusterd.client import Conflict, Denied, Failed, NotFound, Timeout, UsageError
 from clusterd.lab import actions, addresses, cuts, files, layout, process
 from clusterd.lab.layout import Lab
 
@@ -261,3 +261,9 @@ def test_the_first_free_base_is_taken():
 def test_labs_belong_to_their_user():
     """Each user's labs have a directory of their own."""
     assert layout.path_of_lab("default") == f"/var/tmp/clusterd-lab-{os.geteuid()}/default"
+
+
+def test_a_command_gives_up_on_a_lab_that_stays_locked(lab: Lab, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(layout, "LOCK_TIMEOUT", 0.0)
+    with layout.locked("busy"), pytest.raises(Timeout, match="another command"), layout.locked("busy"):
+        pass

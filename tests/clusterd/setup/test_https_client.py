@@ -19,7 +19,7 @@ import pytest
 from clusterd.admission import tokens
 from clusterd.admission.checks import JOIN_VERSION
 from clusterd.cli.main import main
-from clusterd.client import Conflict, Denied, Failed, UsageError
+from clusterd.client import ClientError, Conflict, Denied, Failed, UsageError
 from clusterd.host import proxmox
 from clusterd.setup import certificates, https_client
 from clusterd.setup.https_client import HttpsClient, check_reachable, find_port, trust_fingerprint
@@ -39,6 +39,7 @@ class Server:
         self.acts_as = "member"
         self.header = "Server: clusterd-web"
         self.body = b'{"nodeid": 4}'
+        self.sent: int | None = None  # the number of bytes of the body after which the server hangs
         self._received = dict.fromkeys(PAIRS, b"")
         self._contexts = {name: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) for name in PAIRS}
         for name, pair in PAIRS.items():
@@ -74,7 +75,7 @@ class Server:
         with self._contexts[name].wrap_socket(connection, server_side=True) as tls:
             self._received[name] += tls.recv(4096)
             tls.sendall(f"HTTP/1.1 200 OK\r\n{self.header}\r\nContent-Length: {len(self.body)}\r\n\r\n".encode())
-            tls.sendall(self.body)
+            tls.sendall(self.body[: self.sent])
             while data := tls.recv(4096):
                 self._received[name] += data
 
@@ -94,6 +95,18 @@ def client(server: Server) -> HttpsClient:
 def test_the_secret_reaches_the_server_with_the_expected_certificate(server: Server, client: HttpsClient):
     assert client.post("/join", {"secret": TOKEN}) == {"nodeid": 4}
     assert TOKEN.encode() in server.stop()["member"]
+
+
+@pytest.mark.parametrize(("path", "status"), [("/join/check", 124), ("/join", 5)])
+def test_an_incomplete_reply_ends_at_the_deadline(
+    server: Server, client: HttpsClient, monkeypatch: pytest.MonkeyPatch, path: str, status: int
+):
+    """The member may have admitted the host."""
+    server.sent = 1
+    monkeypatch.setattr(https_client, "TIMEOUT", 0.05)
+    with pytest.raises(ClientError, match="did not reply within") as caught:
+        client.post(path, {})
+    assert caught.value.exit_status == status
 
 
 def test_a_server_with_another_fingerprint_receives_nothing(server: Server, client: HttpsClient):

@@ -35,7 +35,7 @@ def test_unknown_formats_are_ignored(value: Any):
 def test_a_member_is_found_by_any_of_its_names_and_addresses(address: str, known: bool, monkeypatch: Any):
     """A member is also found by an address outside the cluster's links, which a repeated `add` may use."""
     monkeypatch.setattr(resolver, "choose_address", lambda answers, version: None)
-    monkeypatch.setattr(join.addresses.socket, "getaddrinfo", lambda *_, **how: [])
+    monkeypatch.setattr("socket.getaddrinfo", lambda *_, **how: [])
     other = json.dumps([["eth1", "fd00::2", 64]]).encode()
     client = SimpleNamespace(value=lambda key, node: {"data": other if node == "n2" else b"[]"})
     assert join.is_member(config_of(three()), address, cast(Any, client)) is known

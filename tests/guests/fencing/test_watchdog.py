@@ -38,14 +38,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_a_host_needs_a_short_watchdog_that_systemd_uses(
     root: Path, monkeypatch: pytest.MonkeyPatch, has_cgroups: bool, setting: str, devices: list, obstacle: str
 ) -> None:
-    def run(command: list[str], capture_output: bool, text: bool, check: bool) -> CompletedProcess:
-        output = f"{setting}\n" if text else f"{setting}\n".encode()
-        done = CompletedProcess(command, 0 if setting else 1, output if capture_output else None)
-        if check:
-            done.check_returncode()
-        return done
-
-    monkeypatch.setattr("subprocess.run", run)
+    monkeypatch.setattr(watchdog, "systemctl", lambda *words: CompletedProcess(words, 0, f"{setting}\n"))
     if has_cgroups:
         (root / "cgroup.controllers").touch()
     for number, (state, timeout) in enumerate(devices):

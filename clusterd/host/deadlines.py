@@ -1,0 +1,95 @@
+"""Puts a deadline on what has none of its own: other programs, name resolution, and calls that can hang."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import socket
+import subprocess
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, wait
+from typing import Any, TypeVar
+
+from clusterd.client.errors import ClientError, OutcomeUnknown, Timeout
+
+PROGRAM_TIMEOUT = 60.0
+"""Seconds for a program that usually ends at once."""
+NAME_TIMEOUT = 20.0
+"""Seconds to resolve a name. This is enough for the last of three name servers."""
+
+_QUERIES = ("cat", "show", "is-active", "is-enabled")
+# Seconds for the jobs of systemd, which has shorter limits of its own. A guest may take an hour to shut down.
+_JOB_TIMEOUTS = dict.fromkeys(("start", "enable", "restart", "try-restart", "disable"), 300.0) | {"stop": 3700.0}
+_T = TypeVar("_T")
+
+
+def run_command(
+    command: Sequence[str], *, changes: bool, timeout: float = PROGRAM_TIMEOUT, **options: Any
+) -> subprocess.CompletedProcess[str]:
+    """Run a program without input, and return its exit status and output. Kill it after `timeout` seconds.
+
+    changes: True if the program changes something. options: for Popen.
+    Raises OSError, and after the timeout OutcomeUnknown if `changes` is True, else Timeout.
+    """
+    pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    process = subprocess.Popen(command, errors="replace", **pipes, **options)
+    try:
+        output, errors = process.communicate(timeout=timeout)
+    except subprocess.TimeoutExpired:
+        raise timed_out(f"`{shlex.join(command)}` did not end", timeout, changes) from None
+    finally:
+        process.kill()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(1.0)  # a process that waits for a disk cannot be killed
+        for pipe in filter(None, (process.stdout, process.stderr)):
+            pipe.close()
+    return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+
+def call_within(seconds: float, function: Callable[[], _T], problem: str, *, changes: bool = False) -> _T:
+    """Return a function's result, or raise its error. It runs in a thread, which is abandoned after `seconds`.
+
+    problem: the start of the message, such as "the name server did not respond".
+    Raises the same errors after the timeout as `run_command`.
+    """
+    result: Future[_T] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(function())
+        except BaseException as error:
+            result.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    if not wait([result], seconds).done:
+        raise timed_out(problem, seconds, changes)
+    return result.result()
+
+
+def timed_out(problem: str, seconds: float, changes: bool) -> ClientError:
+    """Return the error for a wait that has ended at its deadline."""
+    text = f"{problem} within {seconds:g} s"
+    if changes:
+        return OutcomeUnknown(text, "the change may have been made, or may still be made: check before retrying")
+    return Timeout(text, "this step changed nothing")
+
+
+def look_up(name: str) -> list[tuple[Any, ...]]:
+    """Return the addresses of a host, as getaddrinfo(3) does. Raises OSError and Timeout."""
+    problem = f"the name {name} was not resolved"
+    return call_within(NAME_TIMEOUT, lambda: list(socket.getaddrinfo(name, None, type=socket.SOCK_DGRAM)), problem)
+
+
+def full_name(name: str = "") -> str:
+    """Return a host's name with its domain, by default that of this host, or without it after NAME_TIMEOUT."""
+    try:
+        return call_within(NAME_TIMEOUT, lambda: socket.getfqdn(name), "no answer")
+    except Timeout:
+        return name or socket.gethostname()
+
+
+def systemctl(*words: str) -> subprocess.CompletedProcess[str]:
+    """Run systemctl, and return its exit status and output. Raises the same errors as `run_command`."""
+    timeout = _JOB_TIMEOUTS.get(words[0], PROGRAM_TIMEOUT)
+    return run_command(["systemctl", *words], changes=words[0] not in _QUERIES, timeout=timeout)
