@@ -145,7 +145,7 @@ class Replica(ReplicaView):
                 ring = local_mode_ring(self.log.end.epoch, self.me, ring)
             self._start_session(Primary(ring, change.members, self.settings.local_mode))
             self._pending.reads.restart()
-            self._recovery.on_configuration(change, self.disk_trouble())
+            self._recovery.on_configuration(change, self.disk_trouble(), now)
             may_tie = self._device.configured and self._store.health is wire.Health.GOOD
             if may_tie and not has_majority(change.members, self.log.data_sets(self.committed)):
                 self._store.durability.probe(now)  # the arbiter must not record a half that cannot write
@@ -332,6 +332,20 @@ class Replica(ReplicaView):
             raise DiskFailed(trouble)
         self._recovery.request(self._primary, recorded, arbiter_lost)
 
+    def hold_checkpoints(self, held: bool) -> None:
+        """Postpone checkpoints while `held` is True, because the store's files are being read back."""
+        self._store.held = held
+
+    def repair(self, damage: str, now: float) -> None:
+        """Replace the store's damaged files with a copy from memory or, if that fails, from another member.
+
+        `damage_on_disk` is empty once they are replaced. Call this again if it is not, and nothing is in progress.
+
+        damage: what is wrong with the files, in one sentence.
+        """
+        self._on_input(now)
+        self._store.repair(damage, now)
+
     def on_persisted(self, answers: Sequence[tuple[int, str | None]], now: float) -> None:
         """Handle the disk's answers, each identified by its receipt.
 
@@ -345,7 +359,7 @@ class Replica(ReplicaView):
 
     def _on_persisted(self, receipt: int, error: str | None) -> None:
         durability = self._store.durability
-        was_replacing = durability.replacing
+        was_replacing, was_repairing = durability.replacing, durability.repairing
         if error is not None or not receipt:
             self.steady = False
         if error is not None and not durability.failure:
@@ -353,14 +367,23 @@ class Replica(ReplicaView):
         elif receipt == 0 and error is None:
             self._logger.info("store: the disk is writable again")
         durability.on_persisted(receipt, error)
+        if was_repairing and not durability.repairing:
+            if error is None:
+                self._store.damage = ""
+            else:
+                self._session.resync(f"{self._store.damage}, and the repair from memory failed: {error}")
         if was_replacing and not durability.replacing:
-            before = self.state
+            before, recovered = self.state, self._recovery.adopting
+            self._recovery.adopting = False
             replaced = self._store.on_replaced(error)
             if replaced:
-                reason = "adopted the other nodes' history"
+                reason = "recovered from a damaged store" if recovered else "adopted the other nodes' history"
                 self._events.append(TreeReplaced(reason, before.revision, before.snapshot()))
                 self._pending.on_tree_replaced(self.state)
-            self._session.on_store_replaced(replaced)
+            if recovered:
+                self._session.report_again()  # after a slow replacement, the first report was that of a lost store
+            else:
+                self._session.on_store_replaced(replaced)
 
     def probe_disk(self, now: float) -> None:
         """Test the disk with a small write. A StatusChanged event follows if it fails or hangs."""

@@ -19,8 +19,10 @@ import sqlite3
 import struct
 import zlib
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from cfs.io import files
 from cfs.io.background import paced
@@ -40,6 +42,8 @@ _OUTCOME = ID_BYTES + RESULT_BYTES
 _INODE_RANGES = 1024  # a new database is filled in this many ranges of inodes
 _U32 = struct.Struct("!I")
 _U64 = struct.Struct("!Q")
+_UNREADABLE = (sqlite3.Error, ClusterError, ValueError, TypeError, OverflowError, AttributeError, struct.error)
+_TREE = "SELECT * FROM tree"
 _SCHEMA = f"""
 PRAGMA user_version = {FORMAT};
 CREATE TABLE tree (inode INTEGER PRIMARY KEY NOT NULL, path TEXT NOT NULL UNIQUE, type INTEGER NOT NULL,
@@ -72,6 +76,22 @@ class DatabaseContent:
     state: StateImage
     position: LogPosition
     lineage: Lineage
+
+
+@dataclass(slots=True)
+class DatabaseRemains:
+    """The readable parts of a damaged database.
+
+    entries: those that match their checksums, by path.
+    content: these entries and their position; None if the metadata is unreadable.
+    whole:   True if `content` matches the tree's digest, and no other row is damaged.
+    lost:    the paths of the other entries, as far as they are known.
+    """
+
+    entries: dict[str, Entry] = field(default_factory=dict)
+    content: DatabaseContent | None = None
+    whole: bool = False
+    lost: list[str] = field(default_factory=list)
 
 
 class Database:
@@ -175,21 +195,14 @@ class Database:
             return self._load()
         except StoreTooNew:
             raise
-        except (
-            sqlite3.Error,
-            ClusterError,
-            ValueError,
-            TypeError,
-            OverflowError,
-            AttributeError,
-            struct.error,
-        ) as error:
+        except _UNREADABLE as error:
             text = str(error)
             raise DatabaseDamaged(
                 text if text.startswith(f"{self.path.name}: ") else f"{self.path.name}: {text}"
             ) from error
 
-    def _load(self) -> DatabaseContent:
+    def _load_meta(self) -> tuple[DatabaseContent, bytes]:
+        """Return the content without any rows, and the tree's digest."""
         meta = {key: _strip_crc(value, key) for key, value in self._sql.execute("SELECT key, value FROM meta")}
         if "state" not in meta or "lineage" not in meta:
             raise DatabaseDamaged(f"{self.path.name}: metadata is missing")
@@ -198,38 +211,66 @@ class Database:
         image = StateImage(position.index, revision, Limits.decode(reader.blob(1024)))
         if image.limits.level > LEVEL:  # the digest and the rows may follow rules that are unknown here
             raise StoreTooNew(image.limits.level)
-        for row in self._sql.execute("SELECT * FROM tree"):
+        return DatabaseContent(image, position, Lineage.decode(meta["lineage"])), digest
+
+    def _load(self) -> DatabaseContent:
+        content, digest = self._load_meta()
+        image = content.state
+        for row in self._sql.execute(_TREE):
             entry = _entry_of(row)
             image.entries[entry.path] = entry
-        if TreeDigest(image.entries.values()).digest(revision) != digest:
+        if TreeDigest(image.entries.values()).digest(image.revision) != digest:
             raise DatabaseDamaged(f"{self.path.name}: the tree's digest does not match its rows")
+        self._load_outcomes_and_uploads(image)
+        return content
+
+    def _load_outcomes_and_uploads(self, image: StateImage) -> None:
         for last, packed in self._sql.execute("SELECT last, packed FROM outcomes ORDER BY last"):
             rows = _strip_crc(packed, f"outcomes up to {last}", _U64.pack(last))
             for start in range(0, len(rows), _OUTCOME):
                 image.outcomes[rows[start : start + ID_BYTES]] = rows[start + ID_BYTES : start + _OUTCOME]
-        for ident in expired_outcomes(image.outcomes, position.index - OUTCOMES):
+        for ident in expired_outcomes(image.outcomes, image.index - OUTCOMES):
             del image.outcomes[ident]
         for ident, touched, crc, data in self._sql.execute("SELECT id, touched, crc, data FROM staging ORDER BY id"):
             if _crc(data, ident + _U64.pack(touched)) != crc:
                 raise DatabaseDamaged(f"{self.path.name}: upload {ident.hex()}: checksum does not match")
             image.staging[ident] = make_upload(data, touched)
-        return DatabaseContent(image, position, Lineage.decode(meta["lineage"]))
 
-    def intact_entries(self) -> tuple[list[Entry], bool]:
-        """Return the intact entries of a damaged database, and False if any other entries are known to be missing.
-
-        An entry is intact if its checksum matches. Never raises.
-        """
-        found, all_there = [], True
+    def salvage(self) -> DatabaseRemains:
+        """Return the readable parts of a damaged database. Raises only StoreTooNew."""
+        self._sql.text_factory = lambda raw: raw.decode(errors="replace")
+        self._rows("PRAGMA writable_schema = ON")  # otherwise, SQLite refuses a file that was cut
+        found = DatabaseRemains()
+        # A scan ends at the first damaged page. The index of the paths leads to the rows behind it.
+        inodes = {inode: str(path) for path, inode in self._rows("SELECT path, inode FROM tree ORDER BY path")}
+        rows = {row[0]: row for order in ("ASC", "DESC") for row in self._rows(f"{_TREE} ORDER BY inode {order}")}
+        for inode in inodes.keys() - rows.keys():
+            rows.update({row[0]: row for row in self._rows(f"{_TREE} WHERE inode = ?", inode)})
+        for row in rows.values():
+            with suppress(*_UNREADABLE):
+                entry = _entry_of(row)
+                found.entries[entry.path] = entry
+        paths = {inode: str(row[1]) for inode, row in rows.items()} | inodes
+        intact = {entry.created for entry in found.entries.values()}
+        found.lost = sorted({path for inode, path in paths.items() if inode not in intact} - found.entries.keys())
         try:
-            for row in self._sql.execute("SELECT * FROM tree"):
-                try:
-                    found.append(_entry_of(row))
-                except (ClusterError, ValueError, TypeError, OverflowError, AttributeError, struct.error):
-                    all_there = False
-        except (sqlite3.Error, ValueError, OverflowError):  # fetching invalid text raises an error
-            all_there = False
-        return found, all_there
+            found.content, digest = self._load_meta()
+            image = found.content.state
+            image.entries = found.entries
+            self._load_outcomes_and_uploads(image)
+            found.whole = TreeDigest(image.entries.values()).digest(image.revision) == digest
+        except StoreTooNew:
+            raise
+        except _UNREADABLE:
+            pass
+        return found
+
+    def _rows(self, query: str, *values: object) -> list[Any]:
+        """Return the rows of a query up to the first error."""
+        rows: list[Any] = []
+        with suppress(*_UNREADABLE):
+            rows.extend(self._sql.execute(query, values))
+        return rows
 
     def close(self) -> None:
         self._sql.close()
@@ -251,6 +292,14 @@ def _columns_of(entry: Entry) -> tuple[int, str, int, int, int, int, bytes]:
     """Return the values of an entry's row, except for its data."""
     checksum = entry.digest.to_bytes(DIGEST_BYTES, "big")
     return entry.created, entry.path, encoded_type(entry), entry.revision, entry.mtime, entry.writer, checksum
+
+
+def is_intact(entry: Entry) -> bool:
+    """Return True if an entry in memory still matches its digest."""
+    try:
+        return decode_entry(encode_entry(entry)).digest == entry.digest
+    except _UNREADABLE:
+        return False
 
 
 def _entry_of(row: tuple[int, str, int, int, int, int, bytes, bytes]) -> Entry:

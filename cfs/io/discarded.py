@@ -10,18 +10,17 @@ The description is on disk before any data is moved or dropped. clusterd never d
 from __future__ import annotations
 
 import json
-import sqlite3
 import time
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from cfs.io import files
-from cfs.io.database import Database, DatabaseDamaged
 from cfs.io.logfile import RecoveredLog, read_log, write_segment
+from cfs.io.salvage import salvage, salvage_database
 from cfs.log.dropped_tail import DiscardedEntry, entries_written
-from cfs.log.records import LogPosition, LogRecord, RecordKind
-from cfs.tree.entries import Entry
+from cfs.log.records import Lineage, LogPosition, LogRecord, RecordKind
 from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
 
@@ -61,6 +60,22 @@ def new_id(what: str) -> str:
     """Return an id that sorts by time, in the form 20260102T030405.678Z-WHAT."""
     now = time.time()
     return f"{time.strftime('%Y%m%dT%H%M%S', time.gmtime(now))}.{int(now * 1000) % 1000:03d}Z-{what}"
+
+
+def describe_damaged(root: Path, what: str, reason: str) -> DiscardedItem:
+    """Return the description of a generation whose content is unknown. what: the end of its id."""
+    ident = new_id(what)
+    return DiscardedItem(
+        id=ident,
+        time=time.time(),
+        kind="damaged",
+        reason=reason,
+        revisions=(0, 0),
+        indexes=(0, 0),
+        epoch="",
+        entries=0,
+        file=str(quarantined_store(root, ident)),
+    )
 
 
 def write_description(root: Path, found: DiscardedItem) -> Path:
@@ -108,13 +123,18 @@ def move_to_quarantine(root: Path, generation: Path, found: DiscardedItem) -> No
 
 
 def list_discarded(root: Path) -> list[DiscardedItem]:
-    """Return all quarantined items, oldest first. Folders without a readable description are skipped."""
+    """Return all quarantined items, oldest first, including data whose description is unreadable."""
     found: list[DiscardedItem] = []
-    for path in sorted((root / FOLDER).glob(f"*/{_DESCRIPTION}")):
+    for folder in sorted((root / FOLDER).glob("*/")):
+        data = next((path for pattern in ("store", "*.log") for path in folder.glob(pattern)), None)
         try:
-            found.append(DiscardedItem.from_json(json.loads(path.read_bytes())))
+            item = DiscardedItem.from_json(json.loads((folder / _DESCRIPTION).read_bytes()))
         except (OSError, ValueError, TypeError, KeyError, RecursionError):
-            continue
+            if data is None:
+                continue
+            item = describe_damaged(root, "", "its description is unreadable")
+            item = replace(item, time=folder.stat().st_mtime)
+        found.append(replace(item, id=folder.name, file=str(data or item.file)))
     return found
 
 
@@ -136,38 +156,29 @@ def read_tree(store: Path) -> tuple[dict[str, DiscardedEntry], str]:
 
     Return the result in the same form as `read_contents`.
     """
-    entries, state, trouble = _read_database(store / "tree.db" if store.is_dir() else store)
-    if state is None:
-        return {
-            entry.path: DiscardedEntry.of(entry) for entry in sorted(entries, key=lambda entry: entry.path)
-        }, trouble
-    log = replay_log(state, store / "log")
-    return {entry.path: DiscardedEntry.of(entry) for entry in state.ls(recursive=True)}, log.damage
+    if not store.is_dir():  # a damaged database alone, which earlier versions quarantined
+        database = salvage_database(store)
+        entries = {path: DiscardedEntry.of(entry) for path, entry in sorted(database.entries.items())}
+        return entries, "" if database.whole else "the database is damaged: files may be missing"
+    found = salvage(store, Lineage())
+    state = TreeState(found.image.state)
+    _replay(state, found.image.tail)
+    entries = {entry.path: DiscardedEntry.of(entry) for entry in state.ls(recursive=True)}
+    return dict(sorted((entries | entries_written(found.stranded)).items())), found.image.loss
 
 
 def replay_log(state: TreeState, directory: Path) -> RecoveredLog:
     """Apply the log records in `directory` that follow the state's index. Return the whole log. Raises OSError."""
     log, _ = read_log(directory)
-    for record in log.records:
+    _replay(state, log.records)
+    return log
+
+
+def _replay(state: TreeState, records: Iterable[LogRecord]) -> None:
+    for record in records:
         if record.index <= state.index:
             continue
         if record.kind is RecordKind.OPERATION:
             state.apply(Operation.decode(record.body), record.index)
         else:
             state.advance(record.index)
-    return log
-
-
-def _read_database(path: Path) -> tuple[list[Entry], TreeState | None, str]:
-    """Return the database's state, or its intact entries if it is damaged, and a sentence about the damage."""
-    try:
-        database = Database(path, only_read=True)
-    except sqlite3.Error as error:
-        return [], None, f"{path.name}: {error}"
-    try:
-        return [], TreeState(database.load().state), ""
-    except (DatabaseDamaged, ValueError) as error:
-        entries, whole = database.intact_entries()
-        return entries, None, str(error) + ("" if whole else "; only some of its entries can be read")
-    finally:
-        database.close()

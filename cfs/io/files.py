@@ -5,6 +5,7 @@ All functions raise OSError on failure. When `sync` or `write_atomic` returns, t
 
 from __future__ import annotations
 
+import errno
 import os
 import zlib
 from pathlib import Path
@@ -73,6 +74,10 @@ def read_line(path: Path) -> str | None:
         raw = path.read_bytes()
     except FileNotFoundError:
         return None
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        raise ValueError(f"{path.name}: {error.strerror}") from error
     text, _, check = raw.decode("utf-8", "replace").rstrip("\n").rpartition(" ")
     if check != f"{zlib.crc32(text.encode()):08x}":
         raise ValueError(f"{path.name}: checksum does not match")

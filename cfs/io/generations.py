@@ -22,14 +22,13 @@ import fcntl
 import json
 import os
 import shutil
-import time
 import zlib
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from cfs.io import files
 from cfs.io.database import Database
-from cfs.io.discarded import DiscardedItem, move_to_quarantine, new_id, quarantined_store
+from cfs.io.discarded import DiscardedItem, describe_damaged, move_to_quarantine
 from cfs.io.logfile import LogFile, RecoveredLog
 from cfs.log.disk_requests import ReplaceStore
 from cfs.log.records import START, Lineage, LogPosition
@@ -152,7 +151,7 @@ def read_origin(path: Path) -> Lineage | None:
     try:
         raw = (path / "origin").read_bytes()
         return Lineage.decode(raw[4:]) if raw[:4] == zlib.crc32(raw[4:]).to_bytes(4, "big") else None
-    except (FileNotFoundError, WireError):
+    except (OSError, WireError):
         return None
 
 
@@ -225,7 +224,8 @@ def retire_old(root: Path, current: int) -> None:
         if number >= current:
             continue
         if number != replaced:
-            move_to_quarantine(root, generation_path(root, number), describe_stray(root, number))
+            stray = describe_damaged(root, f"gen-{number}", "found next to the store in use")
+            move_to_quarantine(root, generation_path(root, number), stray)
         elif described is None:
             shutil.rmtree(generation_path(root, number))
         else:
@@ -253,19 +253,3 @@ def read_replaces(path: Path) -> tuple[int | None, DiscardedItem | None]:
         return content.get("generation"), described and DiscardedItem.from_json(described)
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None, None
-
-
-def describe_stray(root: Path, number: int) -> DiscardedItem:
-    """Return a description for a generation that `replaces` does not mention."""
-    ident = new_id(f"gen-{number}")
-    return DiscardedItem(
-        id=ident,
-        time=time.time(),
-        kind="damaged",
-        reason="found next to the store in use",
-        revisions=(0, 0),
-        indexes=(0, 0),
-        epoch="",
-        entries=0,
-        file=str(quarantined_store(root, ident)),
-    )

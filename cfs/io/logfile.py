@@ -39,9 +39,9 @@ UNSYNCED_BYTES = 1 << 20  # after more than this many bytes appended with `sync=
 AHEAD_BYTES = 64 << 10
 _PAGE = 4096
 
-_MAGIC = b"\xc7CL1"
-_FRAME = struct.Struct("!4sBIIIQ")
-_CHECKED_FROM = 13  # offset in the frame at which the checksummed part begins
+MAGIC = b"\xc7CL1"
+FRAME = struct.Struct("!4sBIIIQ")
+CHECKED_FROM = 13  # offset in the frame at which the checksummed part begins
 _SEGMENT_MAGIC = b"CLUSTLOG\x01"
 _U32 = struct.Struct("!I")
 _U64 = struct.Struct("!Q")
@@ -56,6 +56,7 @@ class RecoveredLog:
     damage: a sentence about the damage; empty if there is none.
     cuts:   first index of a segment -> lowest index to which a CUT frame in the segment truncates. Only segments with a
             CUT that also drops records from earlier segments are listed.
+    torn:   True if the last segment ends with a broken frame, which a crash may have left.
     """
 
     first: LogPosition
@@ -63,6 +64,7 @@ class RecoveredLog:
     commit_index: int
     damage: str = ""
     cuts: dict[int, int] = field(default_factory=dict)
+    torn: bool = False
 
     @property
     def end(self) -> LogPosition:
@@ -70,7 +72,7 @@ class RecoveredLog:
 
 
 @dataclass(slots=True)
-class _Frame:
+class Frame:
     end: int
     synced: int
     commit_index: int
@@ -110,20 +112,28 @@ def encode_frame(
     body = b"".join(parts)
     flags = 0 if cut is None else _CUT
     tail = struct.pack("!IQ", synced, commit_index) + body
-    return struct.pack("!4sBII", _MAGIC, flags, len(body), zlib.crc32(tail, seed ^ flags)) + tail
+    return struct.pack("!4sBII", MAGIC, flags, len(body), zlib.crc32(tail, seed ^ flags)) + tail
 
 
-def _read_frame(data: bytes, start: int, seed: int) -> _Frame | None:
-    """Return the frame at `start`, or None if it is incomplete or broken."""
-    if len(data) - start < _FRAME.size:
+def read_head(data: bytes | bytearray) -> tuple[LogPosition, int] | None:
+    """Return the position before a segment's first record and the CRC-32 of its header; None if it is broken."""
+    head = bytes(data[: HEAD_BYTES - 4])
+    if _U32.pack(zlib.crc32(head)) != data[HEAD_BYTES - 4 : HEAD_BYTES]:
         return None
-    magic, flags, length, check, synced, commit = _FRAME.unpack_from(data, start)
-    end = start + _FRAME.size + length
-    if magic != _MAGIC or end > len(data):
+    return LogPosition.read(Reader(head, len(_SEGMENT_MAGIC))), zlib.crc32(head)
+
+
+def read_frame(data: bytes | bytearray, start: int, seed: int | None) -> Frame | None:
+    """Return the frame at `start`, or None if it is incomplete or broken. Without a seed, its CRC is not checked."""
+    if len(data) - start < FRAME.size:
         return None
-    if zlib.crc32(memoryview(data)[start + _CHECKED_FROM : end], seed ^ flags) != check:
+    magic, flags, length, check, synced, commit = FRAME.unpack_from(data, start)
+    end = start + FRAME.size + length
+    if magic != MAGIC or end > len(data):
         return None
-    reader = Reader(memoryview(data)[start + _FRAME.size : end])
+    if seed is not None and zlib.crc32(memoryview(data)[start + CHECKED_FROM : end], seed ^ flags) != check:
+        return None
+    reader = Reader(memoryview(data)[start + FRAME.size : end])
     try:
         cut = reader.u64() if flags & _CUT else None
         records = []
@@ -131,17 +141,17 @@ def _read_frame(data: bytes, start: int, seed: int) -> _Frame | None:
             records.append(LogRecord.decode(reader.raw(reader.u32())))
     except WireError:
         return None
-    return _Frame(end, synced, commit, cut, records)
+    return Frame(end, synced, commit, cut, records)
 
 
-def _is_corrupt(data: bytes, broken: int, seed: int) -> bool:
+def is_corrupt(data: bytes | bytearray, broken: int, seed: int) -> bool:
     """Return True if a later valid frame proves that the frame at offset `broken` was once intact on disk."""
-    at = data.find(_MAGIC, broken + 1)
+    at = data.find(MAGIC, broken + 1)
     while at >= 0:
-        frame = _read_frame(data, at, seed)
+        frame = read_frame(data, at, seed)
         if frame is not None and frame.synced > broken:
             return True
-        at = data.find(_MAGIC, at + 1)
+        at = data.find(MAGIC, at + 1)
     return False
 
 
@@ -168,18 +178,16 @@ def read_log(directory: Path) -> tuple[RecoveredLog, int]:
     for number, segment in enumerate(segments):
         last = number == len(segments) - 1
         data = segment.path.read_bytes()
-        head = data[: HEAD_BYTES - 4]
-        if len(data) < HEAD_BYTES or _U32.pack(zlib.crc32(head)) != data[HEAD_BYTES - 4 : HEAD_BYTES]:
+        if (head := read_head(data)) is None:
             if found is not None and last and len(data) <= HEAD_BYTES:
                 return found, -1  # a crash interrupted the creation of this segment; it was empty
             damage = f"{segment.path.name}: the header is damaged"
             return _damaged(found, damage), keep
-        after = LogPosition.read(Reader(head, len(_SEGMENT_MAGIC)))
+        after, seed = head
         if found is None:
             found = RecoveredLog(after, [], after.index)
         elif found.end != after:
             return _damaged(found, f"{segment.path.name}: does not follow the previous segment"), keep
-        seed = zlib.crc32(head)
         keep, sound = _read_frames(found, data, seed, after.index)
         if not sound and not last and found.cuts.get(segment.first, after.index) < found.first.index:
             found = None  # a crash interrupted `compact`, which had removed the records to which the CUT refers
@@ -187,9 +195,10 @@ def read_log(directory: Path) -> tuple[RecoveredLog, int]:
         if not sound:
             damage = f"{segment.path.name}: the next record does not follow index {found.end.index}"
             return _damaged(found, damage), keep
-        if keep < len(data) and (not last or _is_corrupt(data, keep, seed)):
+        if keep < len(data) and (not last or is_corrupt(data, keep, seed)):
             damage = f"{segment.path.name}: checksum does not match at byte {keep}, after index {found.end.index}"
             return _damaged(found, damage), keep
+        found.torn = bool(data[keep:].strip(b"\0"))
     assert found is not None
     found.commit_index = min(found.commit_index, found.end.index)
     return found, keep
@@ -203,7 +212,7 @@ def _read_frames(found: RecoveredLog, data: bytes, seed: int, begins: int) -> tu
     begins: the index before the segment's first record.
     """
     at = HEAD_BYTES
-    while at < len(data) and (frame := _read_frame(data, at, seed)) is not None:
+    while at < len(data) and (frame := read_frame(data, at, seed)) is not None:
         if frame.cut is not None:
             if frame.cut < found.cuts.get(begins + 1, begins):
                 found.cuts[begins + 1] = frame.cut
@@ -256,12 +265,14 @@ class LogFile:
         return cls(directory, [segment], after, after.index)
 
     @classmethod
-    def open(cls, directory: Path) -> tuple[LogFile | None, RecoveredLog]:
+    def open(cls, directory: Path, read: tuple[RecoveredLog, int] | None = None) -> tuple[LogFile | None, RecoveredLog]:
         """Open a log, and cut off a torn frame at its end. Raises OSError.
 
         If the log is damaged, None is returned instead of a LogFile.
+
+        read: the result of `read_log`, if the caller has it already.
         """
-        found, keep = read_log(directory)
+        found, keep = read or read_log(directory)
         if found.damage:
             return None, found
         segments = _segments(directory)
@@ -282,7 +293,8 @@ class LogFile:
         sync: True to run an fsync, which covers everything written since the last one.
         """
         self.commit_index = max(self.commit_index, commit_index)
-        self._start_segment_if_full()
+        if records:  # the marker can only prove that a segment existed if it has records
+            self._start_segment_if_full()
         frame = self._frame(records)
         self._write(frame)
         if sync and records and self._size > self._zeros_end and len(frame) < 2 * _PAGE:
@@ -294,6 +306,11 @@ class LogFile:
             self._unsynced += records
             self._unsynced_bytes += sum(len(record.body) for record in records)
         self.end = end
+
+    @property
+    def newest_segment(self) -> int:
+        """The index of the first record of the last segment."""
+        return self._segments[-1].first
 
     def sync(self) -> None:
         """Flush everything appended with sync=False to disk."""

@@ -2,56 +2,86 @@
 
 from __future__ import annotations
 
-import time
+import errno
+import sqlite3
+from dataclasses import replace
 from pathlib import Path
 
 from cfs.io import generations
 from cfs.io.database import Database, DatabaseContent, DatabaseDamaged, StoreTooNew
-from cfs.io.discarded import DiscardedItem, move_to_quarantine, new_id, quarantined_store
+from cfs.io.discarded import describe_damaged
 from cfs.io.generations import Generation, Marker
-from cfs.io.logfile import LogFile, RecoveredLog
+from cfs.io.logfile import LogFile, RecoveredLog, read_log
+from cfs.io.salvage import salvage
 from cfs.limits import LEVEL
-from cfs.log.disk_requests import StoreHealth, StoreImage
-from cfs.log.records import START, Lineage, highest_level
-from cfs.tree.entries import StateImage
+from cfs.log.disk_requests import ReplaceStore, StoreHealth, StoreImage
+from cfs.log.records import START, highest_level
+
+_UNKNOWN_AGE = "this store may be an older copy"
 
 
 def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage]:
     """Open the store. Return the generation to write to, the marker, and the image for the replica.
 
     The generation is None if nothing may be appended to the store. Steps interrupted by a crash are completed. CURRENT
-    is restored if there is only one generation, and a damaged database is rebuilt if the log is complete. Nothing else
-    is changed. Raises OSError if the directory itself cannot be read or written, and StoreTooNew if a newer version of
-    clusterd has raised the store's level (cfs/limits.py).
+    is restored if there is only one generation, and a damaged generation is replaced if the rest of it proves that
+    nothing is lost. Nothing else is changed. Raises OSError if the directory itself cannot be read or written, and
+    StoreTooNew if a newer version of clusterd has raised the store's level (cfs/limits.py).
     """
     marker, doubt = _read_marker(root)
     existing = generations.list_numbers(root)
     current = _find_current(root, existing)
-    if current is None and existing:
-        text = "CURRENT is missing or damaged, and there are several generations"
-        return None, marker, StoreImage(StoreHealth.DAMAGED, text)
-    if current is not None and current not in existing:
-        text = f"{generations.generation_path(root, current).name} is missing"
-        return None, marker, StoreImage(StoreHealth.MISSING, text, existed=True)
-    if current is not None and marker is not None and existing[-1] > current and marker.generation >= existing[-1]:
-        text = f"CURRENT names generation {current}, but MARKER shows that generation {existing[-1]} was in use"
-        return None, marker, StoreImage(StoreHealth.DAMAGED, text)
-    generations.clean_up(root, current)
-    if current is None:
+    if existing and (text := _find_confusion(current, existing, marker)):
+        image = _salvage(root, existing[-1])
+        return None, marker, replace(image, message=text, loss=image.loss or _UNKNOWN_AGE)
+    if not existing:
+        generations.clean_up(root, None)
         traces = [name for name in ("CURRENT", "MARKER") if (root / name).exists()]  # valid or damaged
         text = f"the store is missing, but {traces[0]} shows that it existed" if traces else "no store yet"
-        return None, marker, StoreImage(StoreHealth.MISSING, text, existed=bool(traces))
-    generation, image = _open_generation(root, current, marker)
-    if doubt and image.health is StoreHealth.OK:
-        image.health, image.message = StoreHealth.ROLLED_BACK, doubt
+        loss = "no file is readable: the tree will be empty"
+        return None, marker, StoreImage(StoreHealth.MISSING, text, existed=bool(traces), loss=loss, partial=True)
+    assert current is not None
+    generations.clean_up(root, current)
+    generation, image = _open_generation(root, current)
+    if doubt := doubt or _find_rollback(marker, current, image):
+        if generation is not None and (marker is None or marker.generation == current):
+            return generation, marker, replace(image, health=StoreHealth.ROLLED_BACK, message=doubt, loss=doubt)
+        if generation is not None:  # no log of this generation can ever reach the marker
+            generation.close()
+        text, loss = image.message or doubt, "; ".join(filter(None, (image.loss, doubt)))
+        return None, marker, replace(image, health=StoreHealth.DAMAGED, message=text, loss=loss)
+    if generation is None and not image.loss:
+        return _repair(root, current, marker, image)
     return generation, marker, image
+
+
+def _find_confusion(current: int | None, existing: list[int], marker: Marker | None) -> str:
+    """Return why it is unclear which generation was in use; "" if it is clear."""
+    if current is None:
+        return "CURRENT is missing or damaged, and there are several generations"
+    if current not in existing:
+        return f"CURRENT names generation {current}, which is missing"
+    if marker is not None and current < existing[-1] <= marker.generation:
+        return f"CURRENT names generation {current}, but MARKER shows that generation {existing[-1]} was in use"
+    return ""
+
+
+def _find_rollback(marker: Marker | None, number: int, image: StoreImage) -> str:
+    """Return a sentence if the store ends before its marker; otherwise ""."""
+    if marker is None or Marker(number, image.end).order >= marker.order:
+        return ""
+    was, now = marker.position, image.end
+    return (
+        f"the store ends at index {now.index} of epoch {now.epoch}, "
+        f"but this node had reached index {was.index} of epoch {was.epoch}"
+    )
 
 
 def _read_marker(root: Path) -> tuple[Marker | None, str]:
     try:
         return generations.read_marker(root), ""
     except ValueError as error:
-        return None, f"{error}: cannot check whether this store is an older copy"
+        return None, f"{error}, so {_UNKNOWN_AGE}"
 
 
 def _find_current(root: Path, existing: list[int]) -> int | None:
@@ -69,62 +99,72 @@ def _find_current(root: Path, existing: list[int]) -> int | None:
     return current
 
 
-def _open_generation(root: Path, number: int, marker: Marker | None) -> tuple[Generation | None, StoreImage]:
+def _open_generation(root: Path, number: int) -> tuple[Generation | None, StoreImage]:
+    """Return the generation and its image. If it is damaged, return None and its readable parts."""
     path = generations.generation_path(root, number)
-    problems: list[str] = []
-    database: Database | None = None
-    loaded: DatabaseContent | None = None
-    log: LogFile | None = None
-    found: RecoveredLog | None = None
     try:
-        database, loaded = _open_database(path / "tree.db")
+        database, loaded = open_database(path / "tree.db")
     except StoreTooNew:
         raise
     except DatabaseDamaged as error:
-        problems.append(str(error))
+        return None, replace(_salvage(root, number), message=str(error))
     try:
-        log, found = LogFile.open(path / "log")
-        if found.damage:
-            problems.append(found.damage)
-    except FileNotFoundError as error:
-        problems.append(f"the log is missing: {error}")
-    if found is not None and (level := highest_level(found.records)) > LEVEL:
-        for open_file in (database, log):
-            if open_file is not None:
-                open_file.close()
-        raise StoreTooNew(level)
-    if loaded is None and log is not None and found is not None and found.first == START:
-        # The log is complete from the first record, so the tree can be rebuilt. The damaged database is quarantined.
-        origin = generations.read_origin(path)
-        if origin is not None:
-            loaded = DatabaseContent(StateImage(), START, origin)
-            database = _rebuild_database(root, path, problems, origin)
-            problems = []
-    if loaded is not None and found is not None and not found.damage:
-        problems += _find_mismatch(loaded, found)
-    image = _make_image(loaded, found)
-    if problems or database is None or log is None:
-        image.health, image.message = StoreHealth.DAMAGED, "; ".join(problems)
-        for open_file in (database, log):
-            if open_file is not None:
-                open_file.close()
-        return None, image
-    found_marker = Marker(number, image.end)
-    if marker is not None and found_marker.order < marker.order:
-        image.health = StoreHealth.ROLLED_BACK
-        was, now = marker.position, image.end
-        image.message = (
-            f"the store ends at index {now.index} of epoch {now.epoch}, "
-            f"but this node had reached index {was.index} of epoch {was.epoch}"
-        )
+        found, keep = read_log_or_damage(path / "log")
+        image, damage = _make_image(loaded, found), found.damage or find_mismatch(loaded, found)
+        _check_level(image)
+        if damage or found.torn:
+            salvaged = _salvage(root, number)
+            # A last frame with one flipped bit looks torn, but may have been acknowledged.
+            if damage or (not salvaged.loss and salvaged.end.index > found.end.index):
+                database.close()
+                return None, replace(salvaged, message=damage or "the checksum of the log's last frame does not match")
+        log, _ = LogFile.open(path / "log", (found, keep))
+    except BaseException:
+        database.close()
+        raise
+    assert log is not None
     return Generation(number, database, log), image
 
 
-def _open_database(path: Path) -> tuple[Database, DatabaseContent]:
+def _salvage(root: Path, number: int) -> StoreImage:
+    path = generations.generation_path(root, number)
+    image = salvage(path, generations.read_origin(path)).image
+    _check_level(image)
+    return image
+
+
+def _check_level(image: StoreImage) -> None:
+    if (level := highest_level(image.tail)) > LEVEL:
+        raise StoreTooNew(level)
+
+
+def _repair(
+    root: Path, number: int, marker: Marker | None, image: StoreImage
+) -> tuple[Generation | None, Marker | None, StoreImage]:
+    """Replace a damaged generation by its complete image, and quarantine it. Return the same as `open_store`."""
+    request = ReplaceStore(0, image.state, image.position, image.lineage, image.tail, image.commit_index)
+    described = describe_damaged(root, f"gen-{number}", f"{image.message}; repaired without loss")
+    try:
+        new = generations.build(root, number + 1, request, described, number)
+    except (OSError, sqlite3.Error) as error:
+        return None, marker, replace(image, message=f"{image.message}; the repair failed: {error}")
+    try:
+        generations.activate(root, new.number)
+        marker = Marker(new.number, image.end)
+        generations.write_marker(root, marker)
+        generations.retire_old(root, new.number)
+    except BaseException:
+        new.close()
+        raise
+    return new, marker, replace(image, health=StoreHealth.OK, message=described.reason)
+
+
+def open_database(path: Path, only_read: bool = False) -> tuple[Database, DatabaseContent]:
+    """Open and verify a database. Raises DatabaseDamaged, or StoreTooNew if it is intact."""
     if not path.exists():
         raise DatabaseDamaged(f"{path.name} is missing")
     try:
-        database = Database(path)
+        database = Database(path, only_read)
     except Exception as error:  # sqlite3.connect and the pragmas raise various exceptions for a damaged file
         raise DatabaseDamaged(f"{path.name}: {error}") from error
     try:
@@ -134,50 +174,35 @@ def _open_database(path: Path) -> tuple[Database, DatabaseContent]:
         raise
 
 
-def _rebuild_database(root: Path, path: Path, problems: list[str], origin: Lineage) -> Database:
-    bad = path / "tree.db"
-    if bad.exists():
-        damaged_path = path / "tree.db.damaged"
-        bad.replace(damaged_path)
-        ident = new_id("database")
-        described = DiscardedItem(
-            id=ident,
-            time=time.time(),
-            kind="damaged",
-            reason="; ".join(problems),
-            revisions=(0, 0),
-            indexes=(0, 0),
-            epoch="",
-            entries=0,
-            file=str(quarantined_store(root, ident)),
-        )
-        move_to_quarantine(root, damaged_path, described)
-    for name in ("tree.db-journal", "tree.db-wal", "tree.db-shm"):
-        (path / name).unlink(missing_ok=True)
-    return Database.create(bad, StateImage(), START, origin)
+def read_log_or_damage(directory: Path) -> tuple[RecoveredLog, int]:
+    """Return the same as `read_log`. A missing log and an unreadable block count as damage."""
+    try:
+        return read_log(directory)
+    except FileNotFoundError:
+        return RecoveredLog(START, [], 0, "the log is missing"), -1
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        return RecoveredLog(START, [], 0, f"the log is unreadable: {error.strerror}"), -1
 
 
-def _find_mismatch(loaded: DatabaseContent, found: RecoveredLog) -> list[str]:
-    """Return a one-item list describing the problem if the tree's position is not in this log, else an empty list."""
+def find_mismatch(loaded: DatabaseContent, found: RecoveredLog) -> str:
+    """Return a sentence if the tree's position is not in this log; otherwise ""."""
     position, first = loaded.position, found.first
     if not first.index <= position.index <= found.end.index:
-        return [f"the tree is at index {position.index}, but the log covers {first.index + 1} to {found.end.index}"]
+        return f"the tree is at index {position.index}, but the log covers {first.index + 1} to {found.end.index}"
     expected = first if position.index == first.index else found.records[position.index - first.index - 1].position
-    return [] if expected == position else [f"the tree and the log differ at index {position.index}"]
+    return "" if expected == position else f"the tree and the log differ at index {position.index}"
 
 
-def _make_image(loaded: DatabaseContent | None, found: RecoveredLog | None) -> StoreImage:
-    """Return an image of all readable data.
-
-    If anything is damaged, the image is incomplete and may only be used for reading.
-    """
-    image = StoreImage(StoreHealth.OK)
-    if loaded is None:
-        return image
-    image.state, image.position, image.lineage = loaded.state, loaded.position, loaded.lineage
-    image.commit_index = loaded.position.index
-    if found is not None and not _find_mismatch(loaded, found):
-        behind = max(0, image.position.index - found.first.index)
-        image.retained, image.tail = tuple(found.records[:behind]), tuple(found.records[behind:])
-        image.commit_index = max(image.commit_index, min(found.commit_index, found.end.index))
-    return image
+def _make_image(loaded: DatabaseContent, found: RecoveredLog) -> StoreImage:
+    behind = max(0, loaded.position.index - found.first.index)
+    return StoreImage(
+        health=StoreHealth.OK,
+        state=loaded.state,
+        position=loaded.position,
+        lineage=loaded.lineage,
+        retained=tuple(found.records[:behind]),
+        tail=tuple(found.records[behind:]),
+        commit_index=max(loaded.position.index, min(found.commit_index, found.end.index)),
+    )

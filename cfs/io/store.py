@@ -22,12 +22,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from cfs.io import files, generations
-from cfs.io.background import lower_priority
-from cfs.io.discarded import DiscardedItem, list_discarded, new_id, quarantine_tail, quarantined_store
+from cfs.io.background import lower_priority, paced
+from cfs.io.database import is_intact
+from cfs.io.discarded import DiscardedItem, describe_damaged, list_discarded, quarantine_tail
 from cfs.io.generations import Generation, Marker
 from cfs.io.opening import open_store
 from cfs.log.disk_requests import (
@@ -287,6 +288,7 @@ class Store:
         if not good:
             return
         commit = max(self._commit_mark, *(request.commit_index for request in good))
+        segment = log.newest_segment
         try:
             log.append(records, commit, any(request.sync for request in good))
         except Exception as problem:
@@ -298,9 +300,10 @@ class Store:
         if self._commit_mark <= commit:
             self._commit_mark_due = None
         self._answers += [(request.receipt, None) for request in good]
-        if any(record.kind is RecordKind.EPOCH for record in records):
+        # Without the marker, the loss of a new segment would go unnoticed.
+        if log.newest_segment != segment or any(record.kind is RecordKind.EPOCH for record in records):
             self._deliver_answers()
-            self._try_marker(whole=self._marker is None and records[-1].kind is RecordKind.EPOCH)
+            self._try_marker(whole=self._marker is None and any(one.kind is RecordKind.EPOCH for one in records[-1:]))
 
     def _on_mark_commit(self, mark: MarkCommit) -> None:
         self._commit_mark = max(self._commit_mark, mark.index)
@@ -330,6 +333,8 @@ class Store:
         if request.image.index != request.position.index:
             return f"the image is at index {request.image.index}, but its position is {request.position.index}"
         old = self._generation
+        if request.repair and (refusal := _check_repair(request, old)):
+            return refusal
         existing = generations.list_numbers(self.root)
         replaced = old.number if old else (existing[-1] if existing else None)
         number = max([0, *existing, self._marker.generation if self._marker else 0]) + 1
@@ -359,22 +364,13 @@ class Store:
         old = self._generation
         if replaced is None or (old is not None and not request.quarantine):
             return None
-        ident = new_id(f"gen-{replaced}")
-        kind, epoch, revisions, entries, end = "damaged", "", (0, 0), 0, 0
-        if old is not None:
-            kind, epoch, end = "store", str(old.log.end.epoch), old.log.end.index
-            revisions, entries = request.revisions, request.entries
-        reason = request.reason if old is not None else f"{self._damage}; {request.reason}".rstrip("; ")
-        return DiscardedItem(
-            id=ident,
-            time=time.time(),
-            kind=kind,
-            reason=reason,
-            revisions=revisions,
-            indexes=(1, end),
-            epoch=epoch,
-            entries=entries,
-            file=str(quarantined_store(self.root, ident)),
+        reason = request.reason if self._damage in request.reason else f"{self._damage}; {request.reason}".strip("; ")
+        item = describe_damaged(self.root, f"gen-{replaced}", reason)
+        if old is None or request.repair:
+            return item
+        end, revisions, entries = old.log.end, request.revisions, request.entries
+        return replace(
+            item, kind="store", revisions=revisions, indexes=(1, end.index), epoch=str(end.epoch), entries=entries
         )
 
     def _truncate(self, request: TruncateTail) -> str | None:
@@ -427,12 +423,7 @@ class Store:
         self._checkpoint_thread = self._checkpoint_request = self._checkpoint_error = None
         assert request is not None and generation is not None
         error: str | None = None
-        if isinstance(problem, sqlite3.DatabaseError) and not isinstance(problem, sqlite3.OperationalError):
-            # Data that is no longer in the log may be lost. Until this store has been resynced, it must not count
-            # toward a data majority.
-            error = self._on_disk_error(problem, "the database is damaged; restart this node to resync it: ")
-            self._probe_at = math.inf
-        elif problem is not None:
+        if problem is not None:  # if the database is damaged, the read that follows every disk error finds it
             error = self._on_disk_error(problem)
         else:
             self._pending_delta, self._position = None, request.position
@@ -476,9 +467,9 @@ class Store:
 
     # --- errors --------------------------------------------------------------------------------------------------
 
-    def _on_disk_error(self, problem: Exception, prefix: str = "") -> str:
+    def _on_disk_error(self, problem: Exception) -> str:
         """Record and report a failure, and return its text. Every request fails until a probe succeeds."""
-        self._failure = _error_text(problem, prefix)
+        self._failure = _error_text(problem)
         self._retry_at = None  # replaced by the probe
         self._probe_at = time.monotonic() + PROBE_INTERVAL
         self._answers.append((0, self._failure))
@@ -532,9 +523,23 @@ class Store:
             path.unlink(missing_ok=True)
 
 
-def _error_text(problem: Exception, prefix: str = "") -> str:
+def _check_repair(request: ReplaceStore, old: Generation | None) -> str:
+    """Return why the copy from memory must not replace the damaged generation; "" if it may."""
+    end = request.position
+    with lower_priority():
+        for record in paced(request.records):
+            if not record.follows(end):
+                return f"log record {record.index} is corrupt in memory"
+            end = record.position
+        if old is None or old.log.end != end:
+            return f"the log on disk does not end at index {end.index}"
+        corrupt = next((path for path, entry in paced(request.image.entries.items()) if not is_intact(entry)), None)
+    return "" if corrupt is None else f"{corrupt} is corrupt in memory"
+
+
+def _error_text(problem: Exception) -> str:
     """Describe a failure of the disk. Log the traceback of an exception that no disk causes."""
     if not isinstance(problem, OSError | sqlite3.Error | ClusterError):
         log_exception("store: internal error, treated as a failure of the disk", problem)
     text = problem.strerror if isinstance(problem, OSError) and problem.strerror else str(problem)
-    return f"store disk: {prefix}{text or type(problem).__name__}"
+    return f"store disk: {text or type(problem).__name__}"

@@ -77,6 +77,9 @@ class ReplaceStore:
     revisions, entries: the old tree's first and last revisions and its number of entries. `fs discarded` shows them.
                         The disk cannot provide them, because it has only the tree as of the last checkpoint and the log
                         after it.
+    repair:             True if the new store has the same content as the old one, whose files are damaged. The request
+                        is refused unless the logs end at the same position, and the entries match their digests.
+                        Appends may be requested before it is answered: they follow either store.
     """
 
     receipt: int
@@ -89,6 +92,7 @@ class ReplaceStore:
     reason: str = ""
     revisions: tuple[int, int] = (0, 0)
     entries: int = 0
+    repair: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +132,7 @@ class StoreHealth(StrEnum):
 
     OK = "ok"
     MISSING = "missing"  # no store; `existed` shows whether there has ever been one
-    DAMAGED = "damaged"  # a checksum does not match; the image has the readable part, for reading only
+    DAMAGED = "damaged"  # a checksum does not match; the image has the readable part (cfs/io/salvage.py)
     ROLLED_BACK = "rolled_back"  # older than this node's own marker
 
 
@@ -136,12 +140,14 @@ class StoreHealth(StrEnum):
 class StoreImage:
     """The store as found at startup.
 
-    message:        one sentence for the log and the status, if health is not OK.
+    message:        one sentence for the log and the status, if health is not OK or the store was repaired.
     state, lineage: the tree's state and its lineage at `position`.
     retained:       the records up to `position` that are still in the log, for members that have fallen behind.
     tail:           the records after `position`, oldest first.
     commit_index:   the highest index known to be committed, >= position.index.
     existed:        True if the store is missing, but this node has had one before.
+    loss:           what a store that is not OK may lack, in one sentence.
+    partial:        True if the tree is not the one that belongs to `position`, because entries are missing.
     """
 
     health: StoreHealth = StoreHealth.MISSING
@@ -153,6 +159,8 @@ class StoreImage:
     tail: tuple[LogRecord, ...] = ()
     commit_index: int = 0
     existed: bool = False
+    loss: str = ""
+    partial: bool = False
 
     @property
     def fresh(self) -> bool:

@@ -45,8 +45,9 @@ class _PendingRequest:
 class DurabilityTracker:
     """Tracks one node's disk requests, and the part of the log that they have made durable.
 
-    on_disk: the last log index that is on disk.
-    failure: one sentence while the disk is failing, else empty.
+    on_disk:  the last log index that is on disk.
+    failure:  one sentence while the disk is failing, else empty.
+    rewrites: the number of requests so far that change files in another way than by appending to them.
     """
 
     def __init__(self, on_disk: int, committed: int, durable: bool) -> None:
@@ -54,6 +55,8 @@ class DurabilityTracker:
         self.requested = on_disk
         self.failure = ""
         self.replacing = False
+        self.repairing = False
+        self.rewrites = 0
         self._committed = committed
         self._marked = committed
         self._durable = durable
@@ -123,13 +126,28 @@ class DurabilityTracker:
         """
         receipt = self._next_receipt()
         self.replacing = True
+        self.rewrites += 1
         self._enqueue(receipt, replace(request, receipt=receipt), 0, now)
         return receipt
+
+    def repair_store(self, request: ReplaceStore, now: float) -> None:
+        """Request a new copy of the store that ends at `requested`. Appends continue behind it."""
+        receipt = self._next_receipt()
+        self.repairing = True
+        self.rewrites += 1
+        self._enqueue(receipt, replace(request, receipt=receipt), 0, now)
+
+    @property
+    def is_appending_only(self) -> bool:
+        """True if the disk works, and nothing but appends is pending."""
+        truncating = self._next_truncation is not None or self._pending_truncations
+        return not (self.failure or self.replacing or self.repairing or self._checkpointing or truncating)
 
     def checkpoint(self, delta: StateDelta, position: LogPosition, lineage: Lineage, now: float) -> None:
         """Request an update of the database to `position`."""
         receipt = self._next_receipt()
         self._checkpointing = True
+        self.rewrites += 1
         self._enqueue(receipt, Checkpoint(receipt, delta, position, lineage), 0, now)
 
     def probe(self, now: float) -> None:
@@ -178,7 +196,9 @@ class DurabilityTracker:
         request = one.request
         if isinstance(request, Checkpoint):
             self._checkpointing = False
-        if isinstance(request, ReplaceStore):
+        if isinstance(request, ReplaceStore) and request.repair:
+            self.repairing = False
+        elif isinstance(request, ReplaceStore):
             self.replacing = False
         if error is not None:
             self.failure = self.failure or error
@@ -222,7 +242,7 @@ class DurabilityTracker:
         Checkpoints may take any amount of time, because no write waits for them.
         """
         for one in self._pending.values():
-            if isinstance(one.request, ReplaceStore):
+            if isinstance(one.request, ReplaceStore) and not one.request.repair:
                 return one.since + REPLACE_STALLS * STALL_TIMEOUT
             if not isinstance(one.request, Checkpoint):
                 return one.since + STALL_TIMEOUT

@@ -28,7 +28,7 @@ from cfs.log.records import (
     RecordKind,
     highest_level,
 )
-from cfs.replication.messages import Health, Report
+from cfs.replication.messages import NO_DIGEST, Health, Report
 from cfs.replication.transfer_receive import ReceivedTransfer
 from cfs.tree.entry_table import drain
 from cfs.tree.operations import ApplyResult, Kind, Operation
@@ -44,6 +44,7 @@ BYTES_PER_OPERATION = 8192  # bytes of data that cost as much to apply as one sm
 _COMPACTED = 64  # a full log loses one in this many records at once; freeing half of them would take milliseconds
 
 _QUARANTINE_HINT = "which the other nodes do not have: list them with `clusterctl fs discarded`"
+_RESYNCED = "replaced with the other nodes' history"
 AppliedCallback = Callable[[Operation, ApplyResult, int], None]  # called for each applied operation, with its log index
 
 
@@ -52,6 +53,11 @@ class LocalStore:
 
     committed:           the highest log index known to be committed.
     trouble:             the reason why `health` is LOST, in one sentence.
+    loss:                what a LOST store may lack, in one sentence; "" if only the other members know.
+    partial:             True if the tree of a LOST store lacks entries, so it does not belong to its log.
+    corrupt:             True if the store is LOST because its tree in memory is wrong.
+    damage:              what is wrong with the files of this store while they are in use; "" once they are replaced.
+    held:                True while the files are read back. Checkpoints would change them, and therefore wait.
     needs_full_transfer: True if nothing in this store can serve as the basis for a transfer.
     sampled_digest:      the tree's digest at the index passed to `request_sample`; None until the tree has reached it.
     behind:              True if there was more to apply than fits into one turn. Call `apply` again in the next turn,
@@ -80,18 +86,21 @@ class LocalStore:
             self.health = Health.GOOD
         self.trouble = image.message if self.health is Health.LOST else ""
         self.needs_full_transfer = image.health in (StoreHealth.DAMAGED, StoreHealth.MISSING)
+        self.loss, self.partial, self.corrupt = image.loss, image.partial, False
+        self.damage = ""
+        self.held = False
         try:
             self.state = TreeState(image.state, window=settings.outcomes)
+            self.log = _load_log(image)
         except ValueError as error:
             logger.error(f"store: the tree on disk is damaged: {error}")
-            self.state = TreeState(window=settings.outcomes)
-            self.health, self.trouble, self.needs_full_transfer = Health.LOST, "damaged", True
-        self.log = ReplicatedLog() if self.needs_full_transfer else _load_log(image)
+            self.state, self.log = TreeState(window=settings.outcomes), ReplicatedLog()
+            self.health, self.trouble, self.needs_full_transfer = Health.LOST, str(error), True
+            self.loss, self.partial = "no file is readable: the tree will be empty", True
         self.committed = max(min(image.commit_index, self.log.end.index), self.log.base.index)
         self.durability = DurabilityTracker(self.log.end.index, self.committed, settings.durable)
         self._unresolved = self.log.end.index if self.log.end.index > self.committed else 0
-        if not self.needs_full_transfer:
-            self.apply(sys.maxsize)
+        self.apply(sys.maxsize)
 
     # --- state ---------------------------------------------------------------------------------------------------
 
@@ -105,7 +114,7 @@ class LocalStore:
         if self.health is Health.FRESH:
             return "this node has no store yet"
         if self.health is Health.LOST:
-            return f"the store of this node is waiting for a resync: {self.trouble}"
+            return f"the store of this node is damaged: {self.trouble}"
         if self._unresolved:
             text = "the other nodes have not yet confirmed the writes from before the restart"
             return f"{text} (log index {self.state.index} of {self._unresolved})"
@@ -149,7 +158,7 @@ class LocalStore:
             known=known,
             applied=self.state.index,
             revision=self.state.revision,
-            digest=self.state.digest(),
+            digest=NO_DIGEST if self.partial or self.corrupt else self.state.digest(),
             device=device and self._logged_level() >= DEVICE_LEVEL,
             unbroken=unbroken,
             proof=log.proof_of(me, self.durability.on_disk),
@@ -175,7 +184,7 @@ class LocalStore:
                  the whole tree is transferred again.
         trouble: the reason; "" if the store contradicts the other members.
         """
-        self.needs_full_transfer = self.log.end == base
+        self.needs_full_transfer = self.corrupt = self.log.end == base
         self.trouble = "according to the other nodes, it lacks writes that it once had on disk"
         if self.needs_full_transfer:
             self.trouble = "its tree differs from the other nodes' at the same log index"
@@ -292,6 +301,7 @@ class LocalStore:
         yield from self.log.extend_in_turns(received.records)
         if self.health is not Health.GOOD:
             self.health, self.trouble, self._unresolved = Health.GOOD, "", self.log.end.index
+            self.loss, self.corrupt = "", False
 
     def build_replacement(self, received: ReceivedTransfer, fork: int) -> Turns[Callable[[float], None]]:
         """Build a received state in memory. Return a function that requests the replacement on disk.
@@ -310,17 +320,45 @@ class LocalStore:
         if log.end != received.end or received.committed > log.end.index:
             raise WireError("the received log does not end where the sender's does")
         quarantine = self.health is not Health.FRESH and self.log.end.index > fork
-        return lambda now: self._replace(state, log, received.committed, quarantine, now)
+        return lambda now: self._replace(state, log, received.committed, quarantine, now, _RESYNCED)
 
     def create_first(self, lineage: Lineage, now: float) -> None:
         """Create the first store of a cluster: the empty tree."""
-        self._replace(TreeState(window=self._settings.outcomes), ReplicatedLog(START, lineage), 0, False, now)
+        self._replace(TreeState(window=self._settings.outcomes), ReplicatedLog(START, lineage), 0, False, now, "")
 
-    def _replace(self, state: TreeState, log: ReplicatedLog, committed: int, quarantine: bool, now: float) -> None:
+    def adopt_own(self, log: ReplicatedLog, now: float) -> None:
+        """Replace a LOST store on disk by its own tree and `log`, which begins at the tree's index and is committed."""
+        self._replace(self.state, log, log.end.index, True, now, f"{self.trouble}; recovered by an operator")
+        self._quarantine = False  # the log need not report it: the operator has confirmed it
+
+    def repair(self, damage: str, now: float) -> None:
+        """Write the store again from memory, because its files are damaged. Do nothing while the disk is busy with
+        anything but appends.
+        """
+        state, log, durability = self.state, self.log, self.durability
+        position = log.position_at(state.index)
+        self.damage = damage
+        if self.health is not Health.GOOD or position is None or not durability.is_appending_only:
+            return
+        request = ReplaceStore(
+            receipt=0,
+            image=state.image(),
+            position=position,
+            lineage=log.lineage(position.index),
+            records=tuple(log.slice(position.index, durability.requested)),
+            commit_index=min(self.committed, durability.on_disk),
+            quarantine=True,
+            reason=f"{damage}; repaired without loss",
+            repair=True,
+        )
+        durability.repair_store(request, now)
+
+    def _replace(
+        self, state: TreeState, log: ReplicatedLog, committed: int, quarantine: bool, now: float, reason: str
+    ) -> None:
         position = log.base
         records = tuple(log.slice(position.index, log.end.index))
         committed = max(committed, position.index)
-        reason = "replaced with the other nodes' history"
         lineage = log.lineage(position.index)
         last, entries = self.state.revision, self.state.entry_count
         revisions = (min(1, last), last)
@@ -332,7 +370,7 @@ class LocalStore:
                 lineage=lineage,
                 records=records,
                 commit_index=committed,
-                quarantine=quarantine,
+                quarantine=quarantine or bool(self.damage),
                 reason=reason,
                 revisions=revisions,
                 entries=entries,
@@ -355,6 +393,7 @@ class LocalStore:
         self.state, self.log, self.committed = state, log, committed
         self._sample_index, self.sampled_digest = 0, None
         self.health, self.trouble, self.needs_full_transfer = Health.GOOD, "", False
+        self.loss, self.partial, self.corrupt, self.damage = "", False, False, ""
         self._operations.clear()
         self.durability.on_replaced(log.end.index, committed)
         self._unresolved = log.end.index
@@ -378,7 +417,7 @@ class LocalStore:
     def checkpoint_if_due(self, now: float) -> None:
         """Update the database if enough log records have accumulated."""
         records = self.state.index - self._checkpointed
-        if records >= CHECKPOINT_RECORDS or self._checkpoint_bytes >= self._checkpoint_at:
+        if (records >= CHECKPOINT_RECORDS or self._checkpoint_bytes >= self._checkpoint_at) and not self.held:
             self.checkpoint(now)
 
     def checkpoint(self, now: float) -> None:
@@ -388,6 +427,8 @@ class LocalStore:
         """
         position = self.log.position_at(self.state.index)
         if position is None or self.durability.checkpointing or self.durability.failure or self.replacing:
+            return
+        if self.health is Health.LOST and self.needs_full_transfer:  # the database is damaged, or the tree is wrong
             return
         if self.state.index != self.committed or self.state.index <= self._checkpointed:
             return

@@ -10,6 +10,9 @@ The epoch is named after the ring number before the current one. Therefore, it s
 node took part, and before every future epoch. An interrupted recovery has taken effect either completely or not at all.
 Repeating a recovery only raises the era again.
 
+A store that does not count (docs/promises.md, S6) can be recovered too. Its files may be damaged, so its readable parts
+and the two records become a new store, which replaces the old one in one atomic step.
+
 A host that has left its cluster does the same at its first standalone start, because no other node is configured to
 hold its tree. However, the host keeps its era, because no operator has decided that its tree should replace the
 cluster's if the host ever returns.
@@ -21,16 +24,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from cfs.log.log import NO_MARK, Mark, ReplicatedLog
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, RecordKind
+from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, RecordKind
 from cfs.replication.leader_choice import name_nodes, total_votes, votes_of
 from cfs.replication.local_store import LocalStore
-from cfs.replication.messages import Health, Report
+from cfs.replication.messages import NO_DIGEST, Health, Report
 from cfs.replication.primary import Primary
 from cfs.replication.witness import QuorumDevice
 from transport.core import Log as Logger
 from transport.errors import Refused
 from transport.events import ConfigurationChange
-from transport.ids import MAX_NODE_ID, NodeId, RingId
+from transport.ids import MAX_NODE_ID, NO_RING, NodeId, RingId
 from transport.witness import RecoveryClaim
 
 MAX_UNFINISHED = 1000
@@ -63,6 +66,51 @@ def recovery_records(log: ReplicatedLog, ring: RingId, me: NodeId, era: int) -> 
     return epoch, DataSet(latest.version + 1, {me: 1})
 
 
+def recovered_log(store: LocalStore, ring: RingId, me: NodeId, era: int, origin: RingId) -> ReplicatedLog:
+    """Return the log with which the tree of a LOST store continues, including the two records of the recovery.
+
+    origin: that of the other members' stores, in case this one has lost its own; NO_RING if none has one.
+    """
+    old, index = store.log, store.state.index
+    epoch, data_set = recovery_records(old, ring, me, era)
+    lineage = old.lineage(index)
+    if store.partial:
+        # Without common epochs, the other members fetch the whole tree, and quarantine theirs.
+        origin = next(one for one in (old.origin, origin, epoch.ring_id) if one != NO_RING)
+        first = EpochRecord(origin, NO_RING, 0, lineage.data_set.version, EpochKind.MAJORITY, 0, ())
+        lineage = Lineage((first,), lineage.data_set)
+    log = ReplicatedLog(old.position_at(index) or START, lineage)
+    log.extend(old.slice(index, old.end.index))
+    log.append_new(epoch.ring_id, RecordKind.EPOCH, epoch.encode())
+    log.append_new(epoch.ring_id, RecordKind.DATA_SET, data_set.encode())
+    return log
+
+
+def best_copy(primary: Primary, me: NodeId) -> NodeId | None:
+    """Return the member on which a recovery loses least; None if no member has had a store.
+
+    A complete tree is better than a partial one, and then the later log is better. In a tie, a store that counts is
+    better than a damaged one, and then the node `me`.
+    """
+    good = primary.choice.good if primary.choice is not None else frozenset()
+    origins = {report.origin for node, report in primary.reports.items() if node in good}
+    copies = {
+        node: (report.digest != NO_DIGEST, report.rank, node in good, node == me, -node)
+        for node, report in primary.reports.items()
+        if node in good
+        or (report.health is not Health.FRESH and report.disk_ok and (not origins or report.origin in origins))
+    }
+    return max(copies, key=copies.__getitem__, default=None)
+
+
+def is_resync_coming(primary: Primary) -> bool:
+    """Return True if the members' LOST stores will be filled without an operator."""
+    choice = primary.choice
+    if choice is None or choice.leader is None or primary.narrow:
+        return False
+    return primary.opened or not (choice.half and choice.witnessed)
+
+
 def has_good_copy(store: LocalStore) -> bool:
     """Return True if this node has a complete, intact copy."""
     return store.health is Health.GOOD and not store.replacing and store.log.end != START
@@ -71,22 +119,41 @@ def has_good_copy(store: LocalStore) -> bool:
 def find_objection(me: NodeId, primary: Primary, store: LocalStore) -> str:
     """Return the reason this node's copy must not become authoritative, in one sentence; "" if there is none."""
     choice = primary.choice
-    if not has_good_copy(store):
+    lost = store.health is Health.LOST and not store.replacing
+    if not has_good_copy(store) and not lost:
         return f"this node's copy is not usable: {store.read_refusal() or 'it is being replaced'}"
+    if store.corrupt:
+        return f"this node's copy is not usable: {store.trouble}. Restart clusterd to load it from disk"
     if choice is None:
         return "the members are still exchanging the states of their stores: try again"
+    if lost:
+        return _find_objection_to_lost(me, primary, store)
     if primary.opened:
         if primary.kind == "majority":
             return "a data majority is present: there is nothing to recover"
         return "" if me in primary.ready else "this node is catching up: try again later, or on another node"
-    good = {node: primary.reports[node] for node in choice.good if node in primary.reports}
     if choice.alarm:
         clusters = {report.origin for report in primary.reports.values() if report.health is Health.GOOD}
         return (
             f"{choice.reason}: move the stores that you do not want to keep out of the way" if len(clusters) > 1 else ""
         )
-    best = max(good, key=lambda node: (good[node].rank, node == me), default=me)
-    return "" if best == me else f"node {best} has later writes than this node: run the recovery on that node"
+    best = best_copy(primary, me) if choice.good else None
+    return "" if best in (me, None) else f"node {best} has later writes than this node: run the recovery on that node"
+
+
+def _find_objection_to_lost(me: NodeId, primary: Primary, store: LocalStore) -> str:
+    """Return the same as `find_objection`, for a store that does not count."""
+    if is_resync_coming(primary):
+        return "the other nodes are restoring this node's copy: there is nothing to recover"
+    if primary.choice is not None and primary.choice.alarm:
+        return "this node's copy is damaged, and two other histories conflict: run the recovery on one of their nodes"
+    best = best_copy(primary, me)
+    if best is None or best == me:
+        return ""
+    # Only an operator can weigh the later writes of a partial tree against the files that it lacks.
+    if store.partial and store.log.rank() > primary.reports[best].rank:
+        return ""
+    return f"node {best} has a better copy than this node: run the recovery on that node"
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +164,7 @@ class MemberCopy:
     same:      True if the copy's tree equals this node's.
     unsettled: number of writes that are in the log but not yet in the tree. They take effect if this copy leads. None
                if the number is unknown.
+    partial:   True if the copy's tree lacks entries.
     """
 
     node: NodeId
@@ -107,6 +175,7 @@ class MemberCopy:
     era: int
     same: bool
     unsettled: int | None = None
+    partial: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +193,7 @@ class RecoverySurvey:
                the arbiter votes for other nodes.
     ahead:     absent voters known to have had records on disk that this node lacks, also by the arbiter's record.
     objection: see `find_objection`.
+    loss:      what this node's copy may lack because it is damaged; "" if it counts.
     """
 
     copies: tuple[MemberCopy, ...]
@@ -137,6 +207,7 @@ class RecoverySurvey:
     outvoted: bool
     ahead: tuple[NodeId, ...]
     objection: str
+    loss: str = ""
 
 
 def make_survey(
@@ -173,6 +244,7 @@ def make_survey(
         outvoted=2 * votes_of(gone, data_set) + device.withholds_vote > total_votes(data_set),
         ahead=ahead,
         objection=find_objection(me, primary, store),
+        loss=store.loss or store.trouble,
     )
 
 
@@ -196,6 +268,7 @@ def _describe_copy(me: NodeId, node: NodeId, primary: Primary, store: LocalStore
             era=log.era,
             same=True,
             unsettled=writes,
+            partial=store.partial,
         )
     good = report.health is Health.GOOD and (
         primary.choice is None or not primary.choice.good or node in primary.choice.good
@@ -209,6 +282,7 @@ def _describe_copy(me: NodeId, node: NodeId, primary: Primary, store: LocalStore
         epoch=report.end.epoch,
         era=report.rank.era,
         same=same,
+        partial=report.digest == NO_DIGEST,
     )
 
 
@@ -232,24 +306,29 @@ class ManualRecovery:
         self._logger = logger
         self._members: frozenset[NodeId] | None = None  # at the time of the operator's request
         self._era = 0
+        self._health = Health.GOOD  # of the store, at the same time
+        self._origin = NO_RING
+        self.adopting = False
+        """True while the recovered copy of a LOST store is being written."""
 
     @property
     def requested(self) -> bool:
-        return self._members is not None
+        return self._members is not None or self.adopting
 
     def claim(self, primary: Primary) -> RecoveryClaim | None:
         """Return what the arbiter must record first; None if no quorum device is configured. Raises Refused."""
         if not self._device.configured:
             return None
-        return RecoveryClaim(self._next_era(), primary.ring, self._me)
+        return RecoveryClaim(self._next_era(primary), primary.ring, self._me)
 
-    def _next_era(self) -> int:
+    def _next_era(self, primary: Primary) -> int:
         """Return an era above every known one. The arbiter may have recorded recoveries that were never completed.
 
         Raises Refused if these would be too many.
         """
         answer = self._device.answer
-        known, recorded = self._store.log.era, answer.record.era if answer is not None else 0
+        known = max([self._store.log.era, *(report.rank.era for report in primary.reports.values())])
+        recorded = answer.record.era if answer is not None else 0
         if recorded > known + MAX_UNFINISHED:
             raise Refused(
                 f"the arbiter's record of this cluster cannot be right: era {recorded}, but the store has era {known}. "
@@ -264,8 +343,9 @@ class ManualRecovery:
             reason = self._claim_objection(primary, recorded)
         if reason:
             raise Refused(reason)
-        self._era = recorded.era if recorded is not None else self._next_era()
-        self._members = frozenset(primary.members)
+        self._era = recorded.era if recorded is not None else self._next_era(primary)
+        self._origin = max((report.origin for report in primary.reports.values()), default=NO_RING)
+        self._members, self._health = frozenset(primary.members), self._store.health
 
     def _claim_objection(self, primary: Primary, recorded: RecoveryClaim | None) -> str:
         if recorded is None:
@@ -274,21 +354,26 @@ class ManualRecovery:
             return "the cluster membership has changed since the arbiter recorded the recovery: try again"
         return ""
 
-    def on_configuration(self, change: ConfigurationChange, trouble: str) -> None:
+    def on_configuration(self, change: ConfigurationChange, trouble: str, now: float) -> None:
         """Carry out a requested recovery, before any member has reported in this configuration.
 
         trouble: the reason this node cannot write to its disk; empty if it can.
         """
         if self._members is not None:
-            self._recover(change, self._members, trouble)
+            self._recover(change, self._members, trouble, now)
             self._members = None
         if self._standalone:
             self._leave_cluster(change, trouble)
 
-    def _recover(self, change: ConfigurationChange, expected: frozenset[NodeId], trouble: str) -> None:
+    def _recover(self, change: ConfigurationChange, expected: frozenset[NodeId], trouble: str, now: float) -> None:
         store, reason = self._store, newcomer_objection(change.ring_id, change.members, expected)
-        if reason or store.health is not Health.GOOD or store.replacing or trouble:
+        if reason or store.health is not self._health or store.corrupt or store.replacing or trouble:
             self._logger.error(f"store: recovery aborted: {reason or 'the copy on this node is no longer usable'}")
+            return
+        if store.health is Health.LOST:
+            self._logger.warning(f"store: recovering the readable part of this store: {store.loss or store.trouble}")
+            store.adopt_own(recovered_log(store, change.ring_id, self._me, self._era, self._origin), now)
+            self.adopting = True
             return
         store.append_recovery(*recovery_records(store.log, change.ring_id, self._me, self._era))
         self._logger.warning(f"store: forced recovery: this node's data is now authoritative (era {self._era})")

@@ -65,6 +65,7 @@ class Health(IntEnum):
     LOST = 2  # missing, damaged or older than its marker: a learner until resynced
 
 
+NO_DIGEST = bytes(DIGEST_BYTES)  # reported by a LOST store whose tree does not belong to its log
 _HEALTHS = {int(health): health for health in Health}
 
 
@@ -98,7 +99,7 @@ class Report:
     known: dict[NodeId, Mark] = field(default_factory=dict)
     applied: int = 0
     revision: int = 0
-    digest: bytes = bytes(DIGEST_BYTES)
+    digest: bytes = NO_DIGEST
     device: bool = False
     unbroken: bool = False
     proof: Proof = NO_PROOF

@@ -13,6 +13,7 @@ from cfs.replication.availability import Availability
 from cfs.replication.forecast import StoreForecast
 from cfs.replication.local_store import LocalStore
 from cfs.replication.manual_recovery import ManualRecovery, RecoverySurvey
+from cfs.replication.messages import Health
 from cfs.replication.primary import Primary
 from cfs.replication.ring_session import RingSession
 from cfs.replication.witness import QuorumDevice, lacks_holders, reported_stores
@@ -162,6 +163,13 @@ class ReplicaView(Service):
         store = self._store
         return self._device.configured and lacks_holders(self._primary, store.log.data_sets(store.committed)[0])
 
+    @property
+    def recovered_late(self) -> bool:
+        """True if a primary opened while this node wrote its recovered copy. That copy leads in the next ring."""
+        choice = self._primary.choice
+        is_good = self._store.health is Health.GOOD
+        return self._primary.opened and choice is not None and is_good and self.log.era > choice.era
+
     def recovery_claim(self) -> RecoveryClaim | None:
         """Return what the arbiter must record before `request_recovery`; None if no quorum device is configured.
 
@@ -170,8 +178,37 @@ class ReplicaView(Service):
         return self._recovery.claim(self._primary)
 
     @property
+    def damage_on_disk(self) -> str:
+        """The damage that was passed to `repair`; "" once the files have been replaced."""
+        return self._store.damage
+
+    @property
+    def repairing(self) -> bool:
+        """True while the store's files are being replaced."""
+        return self._store.durability.repairing or self._store.replacing
+
+    def files_at_rest(self) -> tuple[int, int] | None:
+        """Return a number that changes with all disk requests but appends, and an index that the log on disk must have.
+
+        Return None if the files cannot be read back now, because they are being changed or the store does not count.
+        """
+        store, durability = self._store, self._store.durability
+        if store.health is not Health.GOOD or not durability.is_appending_only:
+            return None
+        return durability.rewrites, min(store.committed, durability.on_disk)
+
+    def node_to_recover(self) -> NodeId | None:
+        """Return the member on which an operator should run a recovery, if a store is damaged and no other node
+        returns. Return None if the members will fill the damaged stores by themselves, or are still comparing them.
+        """
+        primary = self._primary
+        if primary.choice is None or manual_recovery.is_resync_coming(primary):
+            return None
+        return primary.choice.leader if primary.opened else manual_recovery.best_copy(primary, 0)
+
+    @property
     def recovering(self) -> bool:
-        """True if a recovery has been requested and the next configuration has not started yet."""
+        """True from the request of a recovery until this node has carried it out or aborted it."""
         return self._recovery.requested
 
     def survey(self) -> RecoverySurvey:

@@ -251,11 +251,16 @@ class RingSession:
             return
         self._scrubs_left = 0
         what = f"{path} is corrupt in memory: this host's memory may be faulty"
-        if self.primary.ready - {self.me}:
-            self._store.mark_lost(self._store.log.end, what)
-            self.catchup.on_fell_behind()
-        else:
+        if not self.resync(what):
             self._logger.error(f"store: {what}; no other member can resync it: restart clusterd to load it from disk")
+
+    def resync(self, trouble: str) -> bool:
+        """Give up this node's copy, and fetch another one. Return False and do nothing if no other member is ready."""
+        if self.closed or not self.catchup.whole or not self.primary.ready - {self.me}:
+            return False
+        self._store.mark_lost(self._store.log.end, trouble)
+        self.catchup.on_fell_behind()
+        return True
 
     # --- opening a primary ---------------------------------------------------------------------------------------
 

@@ -85,7 +85,8 @@ def _origin(primary: Primary) -> RingId:
     assert choice is not None
     if choice.first_start:
         return primary.ring
-    return max((primary.reports[node].origin for node in choice.good if node in primary.reports), default=NO_RING)
+    nodes = choice.good or primary.reports  # the recovery of a damaged store belongs in the record of its history
+    return max((primary.reports[node].origin for node in nodes if node in primary.reports), default=NO_RING)
 
 
 def _proof(primary: Primary, node: NodeId) -> Proof:
@@ -185,7 +186,7 @@ class QuorumDevice:
             if failed:
                 return f"the arbiter does not vote for this half, because {name_nodes(failed)} cannot write to its disk"
         if answer.reason is Reason.NO_RECORD and (lost := _lost_for_good(primary)):
-            text = f"the arbiter does not know this cluster, and the disk of {name_nodes(lost)} was replaced"
+            text = f"the arbiter does not know this cluster, and the store of {name_nodes(lost)} is damaged or missing"
             return f"{text}. If its writes are lost: clusterctl recover"
         explanation = EXPLANATIONS.get(answer.reason)
         return f"the arbiter {explanation}" if explanation else ""
@@ -254,13 +255,13 @@ def _missing_writes(holders: tuple[NodeId, ...], primary: Primary) -> str:
     """Explain which nodes are needed, because only they have the newest writes."""
     absent = set(holders) - set(primary.members)
     good = primary.choice.good if primary.choice is not None else frozenset()
-    replaced = set(holders) - absent - good
+    lost = set(holders) - absent - good
     if absent:
         text = f"the newest writes are on {name_nodes(absent)}, which {'is' if len(absent) == 1 else 'are'} not here"
         return f"{text}. Start it, or if it is gone for good: clusterctl recover"
-    if replaced:
-        text = f"the newest writes were on {name_nodes(replaced)}, whose disk was replaced"
-        return f"{text}. If they are lost: clusterctl recover"
+    if lost:
+        text = f"the newest writes were on {name_nodes(lost)}, whose store is damaged or missing"
+        return f"{text}. To continue with what is readable: clusterctl recover"
     return (
         "the newest writes are on nodes that are not here. Start them, or if they are gone for good: clusterctl recover"
     )

@@ -321,6 +321,9 @@ class SimDisk:
         if request.image.index != request.position.index:
             return f"image at index {request.image.index}, position {request.position.index}"
         old = self._store
+        end = request.records[-1].position if request.records else request.position
+        if request.repair and (old is None or old.end_index() != end.index):
+            return f"the log on disk does not end at index {end.index}"
         self._generations += 1
         new = Generation(
             self._generations,

@@ -25,6 +25,7 @@ from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, Log
 from cfs.tree.entries import StateImage
 from tests.cfs.building import EPOCH, put, records
 from tests.cfs.disks import RealDisk
+from tests.harness.tiers import first_are_fast
 from transport.ids import NO_RING
 
 RECEIPTS = count(1)
@@ -96,12 +97,16 @@ class Copies:
         self.kept = kept
         self.raw = {path: path.read_bytes() for path in kept.root.glob("gen-*/log/*.log")}
         self.marker = (kept.root / "MARKER").read_bytes()
+        self.saved = Path(shutil.copytree(kept.root, kept.root.with_name("saved")))
 
     def open_damaged(self, path: Path, data: bytes | None) -> StoreImage:
         """Open the store with `data` as the content of this segment, or without the segment if `data` is None.
 
-        A start changes only the log and MARKER, so these are restored first.
+        A start changes only the log and MARKER, unless it repairs the store. These changes are undone first.
         """
+        if not self.kept.last.parent.exists():
+            shutil.rmtree(self.kept.root)
+            shutil.copytree(self.saved, self.kept.root)
         for other in self.kept.root.glob("gen-*/log/*.log"):
             other.unlink()
         for other, raw in (self.raw | {path: data}).items():
@@ -148,7 +153,8 @@ def test_frame_torn_while_it_overwrites_zeros(memory: Path) -> None:
     for size in range(begin, end + 1):
         torn = raw[:size].ljust(len(raw), b"\0")
         image = copies.open_damaged(kept.last, torn)
-        assert (image.health, image.tail) == (StoreHealth.OK, tuple(kept.log if torn == raw else kept.log[:before]))
+        is_whole = (int.from_bytes(torn) ^ int.from_bytes(raw)).bit_count() <= 1  # one bit is corrected
+        assert (image.health, image.tail) == (StoreHealth.OK, tuple(kept.log if is_whole else kept.log[:before]))
 
 
 def _garbage(raw: bytes) -> Iterator[bytes]:
@@ -230,12 +236,32 @@ def test_log_of_many_segments_cut(memory: Path, monkeypatch: pytest.MonkeyPatch,
             elif size < HEAD_BYTES and path == min(copies.raw):
                 assert image.health is StoreHealth.DAMAGED
             else:
-                sound = whole >= (len(kept.log) if clean else 1)
+                sound = whole >= (len(kept.log) if clean else min(ends.values()))  # the segment's first group
                 assert image.health is (StoreHealth.OK if sound else StoreHealth.ROLLED_BACK)
         image = copies.open_damaged(path, None)
         assert image.tail == tuple(kept.log[: len(image.tail)])
-        assert image.health is not StoreHealth.OK or (last and not clean)
+        assert image.health is not StoreHealth.OK
     assert counted > 150
+
+
+@pytest.mark.parametrize("step", first_are_fast(1, [97, 1]))
+def test_one_flipped_bit_is_corrected(memory: Path, step: int) -> None:
+    """No record is lost by one bit of the log, not even in the last frame, which would otherwise count as torn."""
+    kept = create_store(memory / "store", [1, 2], 20, clean=False)
+    copies = Copies(kept)
+    for place in range(0, len(copies.raw[kept.last]), step):
+        rotten = bytearray(copies.raw[kept.last])
+        rotten[place] ^= 1 << place % 8
+        image = copies.open_damaged(kept.last, bytes(rotten))
+        assert (image.health, image.tail) == (StoreHealth.OK, tuple(kept.log)), place
+
+
+def test_misplaced_copy_of_a_frame_does_not_shorten_the_log(memory: Path) -> None:
+    kept = create_store(memory / "store", [1, 2], 20, clean=False)
+    copies = Copies(kept)
+    raw = copies.raw[kept.last]
+    image = copies.open_damaged(kept.last, raw + raw[kept.ends[0][1] : kept.ends[1][1]])
+    assert (image.health, image.tail) == (StoreHealth.DAMAGED, tuple(kept.log))
 
 
 def test_damaged_log_is_quarantined(memory: Path) -> None:
@@ -243,7 +269,7 @@ def test_damaged_log_is_quarantined(memory: Path) -> None:
     kept = create_store(memory / "store", [1, 2, 1], 20, clean=True)
     copies = Copies(kept)
     rotten = bytearray(copies.raw[kept.last])
-    rotten[kept.ends[0][1] + 40] ^= 1
+    rotten[kept.ends[0][1] + 40] ^= 3
     assert copies.open_damaged(kept.last, bytes(rotten)).health is StoreHealth.DAMAGED
     disk = RealDisk(kept.root)
     disk.open()

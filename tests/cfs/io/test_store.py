@@ -292,7 +292,7 @@ def test_corrupt_store_is_damaged_until_replaced(disk: Disk) -> None:
     if isinstance(disk, RealDisk):
         (segment,) = disk.root.glob("gen-*/log/*.log")
         raw = bytearray(segment.read_bytes())
-        raw[400] ^= 1
+        raw[400] ^= 3  # one bit would be corrected
         segment.write_bytes(raw)
     else:
         assert disk.sim.rot(3)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -23,7 +22,7 @@ from cfs.tree.entries import StateImage
 from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
 from tests.cfs.building import EPOCH, put, records, tree
-from tests.cfs.disks import RealDisk, let_worker_run
+from tests.cfs.disks import RealDisk
 
 RECEIPTS = count(1)
 
@@ -246,29 +245,6 @@ def test_failed_checkpoint_is_written_with_the_next(tmp_path: Path, monkeypatch:
     assert disk.execute(Checkpoint(next(RECEIPTS), state.take_delta(), made[3].position, Lineage())) == [None]
     disk.close()
     assert open_store_image(tmp_path / "store").state == state.image()
-
-
-def test_database_corrupted_at_runtime_stops_the_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the database is found to be corrupt at runtime, every request fails until the node is restarted."""
-    monkeypatch.setattr("cfs.io.store.PROBE_INTERVAL", 0.05)
-    made = create_store(tmp_path / "store")
-    disk = RealDisk(tmp_path / "store")
-    disk.open()
-
-    def rotten(*args: object) -> None:
-        raise sqlite3.DatabaseError("database disk image is malformed")
-
-    monkeypatch.setattr("cfs.io.database.Database.update", rotten)
-    state = TreeState()
-    for record in made[:2]:
-        state.apply(Operation.decode(record.body), record.index)
-    (first,) = disk.execute(Checkpoint(next(RECEIPTS), state.take_delta(), made[1].position, Lineage()))
-    assert first is not None
-    assert "restart this node" in first
-    let_worker_run(0.2)
-    assert (0, None) not in disk.answers
-    assert disk.execute(AppendLog(next(RECEIPTS), tuple(records([put("g")], made[-1].position)))) == [first]
-    disk.close()
 
 
 @pytest.fixture

@@ -107,5 +107,5 @@ def test_intact_entries_of_a_damaged_store_are_read(store: Path):
     path = store / "store" / "tree.db"
     path.write_bytes(path.read_bytes().replace(b"two", b"twO"))
     found, trouble = read_contents(store)
-    assert {path: one.data for path, one in found.items()} == {"a": b"one"}
-    assert "checksum does not match; only some of its entries can be read" in trouble
+    assert {path: one.data for path, one in found.items()} == {"a": b"three", "c": b"four"}
+    assert "b may be missing" in trouble

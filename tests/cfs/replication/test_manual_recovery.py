@@ -115,7 +115,7 @@ def test_recovery_after_losing_most_disks():
     assert "too few usable stores" in status(cluster, 1).reason
     survey = cluster.replica(1).survey()
     assert (survey.absent, survey.gone, survey.outvoted) == ((), (2, 3), True)
-    with pytest.raises(Refused, match="not usable"):
+    with pytest.raises(Refused, match="node 1 has a better copy"):
         cluster.replica(2).request_recovery(cluster.now)
     recover(cluster, 1)
     cluster.finish()

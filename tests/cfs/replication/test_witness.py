@@ -58,7 +58,7 @@ def test_node_with_the_newest_writes_loses_its_disk():
     """If the only holder of the newest writes returns with an empty disk, the old tree opens only after a recovery."""
     cluster = without_the_newest_writes()
     assert write(cluster, 2, "stale") is None
-    assert "the newest writes were on node 1, whose disk was replaced" in cluster.replica(2).status().reason
+    assert "the newest writes were on node 1, whose store is damaged or missing" in cluster.replica(2).status().reason
     for node in (1, 2):  # node 1 has received no copy of the old tree, which would look good now
         cluster.crash(node)
         cluster.start(node)
@@ -81,7 +81,7 @@ def test_empty_arbiter_and_a_replaced_disk_need_an_operator():
     cluster.arbiter.records.clear()
     cluster.start(1)
     cluster.run(3.0)
-    assert "the disk of node 1 was replaced. If its writes are lost: clusterctl recover" in (
+    assert "the store of node 1 is damaged or missing. If its writes are lost: clusterctl recover" in (
         cluster.replica(2).status().reason
     )
     recover(cluster, 2)

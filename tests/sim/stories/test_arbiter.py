@@ -208,7 +208,7 @@ def test_the_only_disk_with_the_newest_writes_is_replaced(story: Story) -> None:
     s.start(1)
     s.run(8.0)
     assert (s.writable(1), s.writable(2)) == (False, False)
-    assert "the newest writes were on node 1, whose disk was replaced" in s.why_read_only(2)
+    assert "the newest writes were on node 1, whose store is damaged or missing" in s.why_read_only(2)
     assert s.recover(2) == ""
     s.formed()
     assert s.on_disk(call) == set()

@@ -1,0 +1,150 @@
+"""Collects everything that is readable in a damaged generation, and describes what may be missing.
+
+The tree comes from the database if that matches its digest, or else from the log if that reaches back to the first
+record. Log records are added as far as they continue the chain. If neither source is complete, the tree is pieced
+together from the rows that match their checksums and from the log. Only an operator may accept such a tree.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Collection
+from contextlib import closing
+from dataclasses import dataclass, replace
+from itertools import count
+from pathlib import Path
+
+from cfs.io.database import Database, DatabaseContent, DatabaseRemains
+from cfs.io.log_salvage import LogRemains, salvage_log
+from cfs.limits import Limits
+from cfs.log.disk_requests import StoreHealth, StoreImage
+from cfs.log.dropped_tail import DiscardedEntry, entries_written
+from cfs.log.records import START, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, highest_level
+from cfs.tree.digest import LARGE_BYTES, make_entry
+from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
+from cfs.tree.paths import parent
+
+_NAMED = 5  # paths in a sentence
+
+
+@dataclass(slots=True)
+class Salvage:
+    """The readable content of a damaged generation.
+
+    image:    DAMAGED. Its `loss` is empty if it is proven to be everything that the generation had.
+    stranded: readable records that the image lacks, because they follow a gap in the log.
+    """
+
+    image: StoreImage
+    stranded: list[LogRecord]
+
+
+def salvage(generation: Path, origin: Lineage | None) -> Salvage:
+    """Read a generation without changing it. Raises OSError, and StoreTooNew.
+
+    origin: the lineage before the first record, if the generation began with the empty tree.
+    """
+    log, database = salvage_log(generation / "log"), salvage_database(generation / "tree.db")
+    sources = [database.content] if database.content and database.whole else []
+    if origin is not None:
+        sources.append(DatabaseContent(StateImage(), START, origin))
+    images = [_continue(source, log) for source in sources]
+    known = database.content.position.index if database.content else log.commit_index or 1
+    # The longest is best. In a tie, the one from the first record keeps the log as a second copy of the tree.
+    best = max(images, key=lambda one: (one.end.index, -one.position.index), default=None)
+    if best is None or not (database.whole or best.end == log.end or best.end.index >= known):
+        best = _piece_together(database, log)
+    stranded = [record for record in log.records if record.index > best.end.index]
+    losses = [best.loss] if best.loss else []
+    if paths := entries_written(stranded):
+        losses.append(f"changes to {_name(paths)} follow a gap in the log, and are only kept in quarantine")
+    if best.end != log.end:
+        losses.append("part of the log is unreadable, so the last writes may be missing")
+    return Salvage(replace(best, loss="; ".join(losses)), stranded)
+
+
+def salvage_database(path: Path) -> DatabaseRemains:
+    """Return the readable parts of a database, which need not exist. Raises StoreTooNew."""
+    try:
+        with closing(Database(path, only_read=True)) as database:
+            return database.salvage()
+    except sqlite3.Error:
+        return DatabaseRemains()
+
+
+def _continue(base: DatabaseContent, log: LogRemains) -> StoreImage:
+    """Return an image of `base` and the records that follow it."""
+    tail = tuple(log.following(base.position))
+    committed = base.position.index + max(0, min(log.commit_index - base.position.index, len(tail)))
+    return StoreImage(StoreHealth.DAMAGED, "", base.state, base.position, base.lineage, (), tail, committed)
+
+
+def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
+    """Return an image whose tree lacks entries, so that it equals no other node's tree."""
+    if database.content is not None:
+        base = database.content
+        what = _name(database.lost) if database.lost else "some files"
+        loss = f"the database is damaged: {what} may be missing or outdated"
+    else:
+        base = _guess_state(database, log)
+        loss = "the database is lost: any file may be missing or outdated, and writes that were refused may appear"
+        if not base.state.entries:
+            loss = "no file is readable: the tree will be empty"
+    _add_parents(base.state, [*base.state.entries, *database.lost])
+    return replace(_continue(base, log), loss=loss, partial=True)
+
+
+def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
+    """Return the intact rows and the log's writes as one state, because the position of the rows is unknown."""
+    position = log.records[-1].position if log.records else log.end or LogPosition()
+    revision = max([position.index, *(entry.revision for entry in database.entries.values())])
+    if position == START and revision:  # every other node takes START for the empty tree
+        position = LogPosition(revision)
+    limits = replace(Limits(), level=max(1, highest_level(log.records)))
+    state = StateImage(position.index, revision, limits, dict(database.entries))
+    for path, written in entries_written(log.records).items():
+        if written.type == "removed":
+            for below in [one for one in state.entries if one == path or one.startswith(f"{path}/")]:
+                del state.entries[below]
+        elif written.data is not None and path:
+            kind = DIRECTORY if written.type == "dir" else FILE
+            state.revision += 1
+            state.entries[path] = _make_entry(written, kind, state.revision, limits.level)
+    epochs = [EpochRecord.decode(record.body) for record in log.records if record.kind is RecordKind.EPOCH]
+    unknown_origin = [replace(one, ring_id=START.epoch, first_index=0, holders=()) for one in epochs[:1]]
+    return DatabaseContent(state, position, Lineage((*unknown_origin, *epochs[-1:])))
+
+
+def _add_parents(state: StateImage, paths: list[str]) -> None:
+    """Add the missing directories above these paths.
+
+    They get unused revisions if there are any. New ones would make the conditions of the later writes fail.
+    """
+    used = {entry.created for entry in state.entries.values()}
+    unused = (number for number in count(1) if number not in used)
+    for path in paths:
+        while path := parent(path):
+            if path not in state.entries or not state.entries[path].is_directory:
+                inode = next(unused)
+                state.revision = max(state.revision, inode)
+                state.entries[path] = make_entry(path, DIRECTORY, b"", revision=inode, created=inode, mtime=0, writer=0)
+
+
+def _make_entry(written: DiscardedEntry, kind: int, revision: int, level: int) -> Entry:
+    data = bytes(written.data or b"")
+    return make_entry(
+        written.path,
+        kind,
+        data,
+        revision=revision,
+        created=revision,
+        mtime=written.mtime,
+        writer=written.writer,
+        content_digest=hashlib.sha256(data).digest() if len(data) > LARGE_BYTES and level > 1 else b"",
+    )
+
+
+def _name(paths: Collection[str]) -> str:
+    more = f" and {len(paths) - _NAMED} more" if len(paths) > _NAMED else ""
+    return ", ".join(path[:100] for path in sorted(paths)[:_NAMED]) + more
