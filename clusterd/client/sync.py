@@ -145,6 +145,10 @@ class Client(Calls):
         arguments = {"members": seen["members"], "revision": seen["revision"], "who": who}
         return cast("recovery_types.Recovered", self._change("recover", arguments, timeout))
 
+    def verify_store(self, timeout: float = 1200.0) -> responses.Verification:
+        """Have the node read its store back from disk, and repair it if it is damaged."""
+        return cast("responses.Verification", self._query("verify_store", {}, timeout))
+
     def set_cuts(self, cuts: list[responses.Cut]) -> None:
         """Drop datagrams on exactly these paths from now on. Requires a daemon started with --lab."""
         self._query("lab_cuts", {"cuts": cuts})

@@ -143,6 +143,7 @@ RECOVERY = Operation(
     summary="Return what remains of a cluster that has lost its majority.",
 )
 RECOVER = Operation("recover", "write", ask.Recover, recovery.Recovered)
+VERIFY_STORE = Operation("verify_store", "write", ask.NoArguments, status.Verification)
 KEY_ROTATE = Operation(
     "key_rotate",
     "write",

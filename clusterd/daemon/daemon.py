@@ -52,7 +52,7 @@ from clusterd.config.schema import ClusterConfig, NodeSelector
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.log_kinds import LogKind
 from clusterd.control.responses.files import Quarantined
-from clusterd.control.responses.status import Cut
+from clusterd.control.responses.status import Cut, Verification
 from clusterd.control.server.credentials import read_authority
 from clusterd.control.server.server import ControlServer
 from clusterd.daemon import local_mode
@@ -63,6 +63,7 @@ from clusterd.daemon.event_log import EventLog
 from clusterd.daemon.local_mode import LocalMode
 from clusterd.daemon.periodic import PeriodicTasks
 from clusterd.daemon.quarantine_reader import QuarantineReader
+from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.handlers import running_version
 from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.handlers.operations import OPERATIONS
@@ -255,6 +256,9 @@ class Daemon:
         replica = node.replica
         intact = image.health is StoreHealth.OK
         self.history.start(loop, replica.state.revision if intact else None, replica.take_loaded_changes())
+        repair = partial(self._driver.call_core, node.repair_store)
+        self._verifier = StoreVerifier(self._store.root, replica, repair, self._views.on_verified, self._log)
+        self._verifier.start()
         self._server = ControlServer(
             self.backend,
             OPERATIONS,
@@ -357,6 +361,7 @@ class Daemon:
         self._notify.stopping(what)
         self._log.info("stopping")
         self._programs_server.close()  # first, as in corosync: its programs must not receive a loss of quorum
+        self._verifier.close()
         self._driver.call_core(self.node.leave)
         self.backend.refuse_all()
         for _ in range(20):
@@ -415,6 +420,7 @@ class Daemon:
             case StatusChanged():
                 self._event_log.on_store_status()
                 self.backend.on_store_status()
+                self._verifier.on_store_status()
             case Persist():
                 receipt = event.receipt
                 self._state_files.write(
@@ -602,6 +608,10 @@ class Daemon:
             return await self._loop.run_in_executor(None, self._store.discarded)
         except OSError as error:
             raise Refused(f"cannot read the quarantined data: {error.strerror}") from None
+
+    async def verify_store(self) -> Verification:
+        """Read the store back from disk, and repair it if necessary. Raises Refused."""
+        return await self._verifier.verify()
 
     async def read_discarded(self, ident: str, path: str) -> Quarantined:
         """Return the files of a quarantined item, or the content of one of them. Raises Refused."""

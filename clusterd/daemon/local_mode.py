@@ -108,8 +108,11 @@ def check_store(image: StoreImage, local: LocalMode, config: ClusterConfig, wher
     if none:
         return
     if image.health is not StoreHealth.OK:
-        text = f"local mode: the tree in {where} is unreliable: {image.message}"
-        raise Refused(f"{text}; use another node, or move this directory away (keep it) and add --empty-tree")
+        raise Refused(
+            f"local mode: the store in {where} is damaged: {image.message}. Start clusterd without --local: the other "
+            "nodes restore it, or else `clusterctl recover` brings back what is readable. To start without any files, "
+            "move this directory away (keep it) and add --empty-tree"
+        )
     if local.empty_tree:
         raise Refused(f"local mode: {where} already contains a tree; to serve it, omit --empty-tree")
     holders = {node for epoch in image.lineage.epochs for node in epoch.holders} | image.lineage.data_set.votes.keys()

@@ -13,7 +13,7 @@ from clusterd.config.reload import compare_configs
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.responses.cluster import Confirmed, Reloaded
 from clusterd.control.responses.recovery import Recovered, Recovery
-from clusterd.control.responses.status import LogWritten, Quorum
+from clusterd.control.responses.status import LogWritten, Quorum, Verification
 from clusterd.handlers.context import HandlerContext
 from clusterd.handlers.pending_changes import NO_TRIAL
 from clusterd.handlers.recovery import ManualRecovery
@@ -153,6 +153,10 @@ class Administration:
         """
         self._in_cluster()
         return await self._recovering.run(members, revision, who, pid)
+
+    async def verify_store(self) -> Verification:
+        """Read this node's store back from disk, and repair it if necessary. Raises Refused."""
+        return await self._context.host.verify_store()
 
     def stop_node(self, node: int, reason: str) -> None:
         """Have a member leave the cluster cleanly and end its daemon. This node can be stopped, too."""

@@ -104,7 +104,7 @@ class ClusterProblems:
         rows = self._node.endpoint.path_rows(self._now()) if offline else []
         paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
         found = problems.quorum_problems(status, paths)
-        if missing := device_summary.witness_problem(status):
+        if missing := device_summary.witness_problem(status, self._repair_hint()):
             found.append(missing)
         if (fewer := tolerance_problem(status)) is None:
             self._tolerant_at = self._now()
@@ -132,9 +132,8 @@ class ClusterProblems:
                 reports[member] = NodeReport.decode(value.data)
             reports.setdefault(member, NodeReport())
             if (state := node.node_status.get_value(member, STORE_STATE_KEY)) is not None:
-                found.append(
-                    problems.store_problem(member, config.name_of(member), state.data.decode(errors="replace"))
-                )
+                name, trouble = config.name_of(member), state.data.decode(errors="replace")
+                found.append(problems.store_problem(member, name, trouble, self._repair_hint()))
             if (reason := node.node_status.get_value(member, problems.FIREWALL_KEY)) is not None:
                 found.append(
                     problems.firewall_problem(member, config.name_of(member), reason.data.decode(errors="replace"))
@@ -160,6 +159,20 @@ class ClusterProblems:
         self._onsets.adopt(others, started=status["time"] - status["node"]["uptime_s"])
         return own._replace(onsets=self._onsets.by_kind()).encode()
 
+    def way_out(self) -> str:
+        """Return a sentence for a caller who cannot read the files, because this node's store is damaged."""
+        if hint := self._repair_hint():
+            return f"To bring back what is readable: {hint[0].lower()}{hint[1:]}"
+        return "The other nodes are restoring it: try again, or use one of them"
+
+    def _repair_hint(self) -> str | None:
+        """Return what an operator must do about damaged stores; None if the members restore them."""
+        node, config = self._node, self._node.active_config.config
+        if (best := node.replica.node_to_recover()) is None or node.configuration is None:
+            return None
+        absent = sorted(config.votes.keys() - set(node.configuration.members))
+        return problems.repair_hint(config.name_of(best), [config.name_of(other) for other in absent])
+
     def _own_report(self, members: tuple[int, ...]) -> NodeReport:
         name_of = self._node.active_config.config.name_of
         rows = [row for row in self._node.endpoint.links.path_rows() if row.peer in members]
@@ -168,6 +181,8 @@ class ClusterProblems:
         lasting = [FailedLink(*key, problems.describe_path(row, me)) for key, row in down.items() if key in self._down]
         self._down = frozenset(down)
         found = [*self._own.values(), *self._refused_joins()]
+        if (damage := self._node.replica.damage_on_disk) and not self._node.replica.repairing:
+            found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
         device = device_status(self._node, self._unix_time)
         if away := device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now())):
             found.append(away)

@@ -10,7 +10,7 @@ from cfs.io.discarded import DiscardedItem
 from cfs.io.history import History
 from cfs.replication.availability import LEAVING
 from clusterd.control.responses.files import Quarantined
-from clusterd.control.responses.status import Cut
+from clusterd.control.responses.status import Cut, Verification
 from clusterd.handlers.pending_changes import PendingChanges
 from clusterd.handlers.status import NodeViews
 from clusterd.node.node import Node
@@ -47,6 +47,7 @@ class DaemonServices(Protocol):
 
     async def discarded(self) -> list[DiscardedItem]: ...
     async def read_discarded(self, ident: str, path: str) -> Quarantined: ...
+    async def verify_store(self) -> Verification: ...
     def set_cuts(self, cuts: list[Cut]) -> None: ...
     def send_probes(self, link: LinkId, address: Address, run: list[bytes]) -> None:
         """Send datagrams from this node's socket for a link; if there are several, as a train."""
@@ -76,6 +77,8 @@ class HandlerContext:
     def require_readable(self) -> None:
         """Raise Refused while the tree is not readable."""
         if reason := self.node.replica.read_refusal():
+            if self.node.replica.status().state == "damaged":
+                reason += f". {self.views.problems.way_out()}"
             raise Refused(reason)
 
     def stays_quorate(self) -> bool:

@@ -67,7 +67,7 @@ def _missing_writes(status: Status, witness: WitnessInfo) -> str:
             f"the newest writes are on {join_names(away, ' or ')}, which {'is' if len(away) == 1 else 'are'} not here"
         )
     lost = join_names(_names(status, witness["holders"]), " or ") if witness["holders"] else "another node"
-    return f"the newest writes were on {lost}, whose disk was replaced"
+    return f"the newest writes were on {lost}, whose store is damaged or missing"
 
 
 def needed_holders(status: Status, device: QuorumDevice) -> list[str]:
@@ -96,8 +96,11 @@ def _names(status: Status, nodes: Sequence[int]) -> list[str]:
     return [names.get(node, f"node {node}") for node in nodes]
 
 
-def witness_problem(status: Status) -> Problem | None:
-    """Return the problem if this part of the cluster lacks the newest writes."""
+def witness_problem(status: Status, repair_hint: str | None = None) -> Problem | None:
+    """Return the problem if this part of the cluster lacks the newest writes.
+
+    repair_hint: what to do if they were in the damaged store of a member.
+    """
     device = status.get("qdevice")
     witness = None if device is None else device["witness"]
     if device is None or witness is None or witness["reason"] != "no_holder" or status["store"]["writable"]:
@@ -105,7 +108,7 @@ def witness_problem(status: Status) -> Problem | None:
     text = missing_vote(status, device)
     fix = "start that node; if it is lost for good, clusterctl recover"
     if set(witness["holders"]) <= set(status["quorum"]["members"]):
-        fix = "if they are lost, clusterctl recover"
+        fix = repair_hint or "if they are lost, clusterctl recover"
     return error(CHECK, None, text, fix, code="newest_writes_missing")
 
 

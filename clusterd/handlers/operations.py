@@ -159,6 +159,7 @@ _TABLE: Final = (
     _answer(declared.CONFIG_BACK, lambda n, r: n.admin.config_back(r.dry_run)),
     _answer(declared.RECOVERY, lambda n, r: n.admin.recovery()),
     _answer_to(declared.RECOVER, lambda n, r, c: n.admin.recover(r.members, r.revision, r.who, c.pid)),
+    _answer(declared.VERIFY_STORE, lambda n, r: n.admin.verify_store()),
     _answer(declared.KEY_ROTATE, lambda n, r: n.admin.rotate_key(r.dry_run)),
     # The replicated tree
     _answer_to(declared.FS_PUT, lambda n, r, client: _put(n, r, None, client)),

@@ -362,12 +362,31 @@ def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> l
 # -- problems of one node ----------------------------------------------------------------------------------------
 
 
-def store_problem(node: int, name: str, state: str) -> Problem:
-    """Return the problem of a node whose store is `damaged` or has a `disk_error`."""
+def store_problem(node: int, name: str, state: str, way_out: str | None) -> Problem:
+    """Return the problem of a node whose store is `damaged` or has a `disk_error`. way_out: see `repair_hint`."""
     if state == "damaged":
-        text = f"the files on {name} are damaged: the other nodes must replace them"
-        return error("quorum", node, text, f"on {name}: clusterctl doctor", code="store_damaged")
+        outlook = "no other node can restore them now" if way_out else "the other nodes are restoring them"
+        fix = way_out or f"on {name}: clusterctl doctor"
+        return error("quorum", node, f"the files on {name} are damaged: {outlook}", fix, code="store_damaged")
     return error("quorum", node, f"{name} cannot write to its disk", f"on {name}: clusterctl doctor", code="disk_error")
+
+
+def repair_hint(best: str, absent: list[str]) -> str:
+    """Return what to do about damaged stores that no member can restore.
+
+    best:   the member on which a recovery loses least.
+    absent: the configured nodes that are not members.
+    """
+    if not absent:
+        return f"on {best}: clusterctl recover"
+    return f"Start {join_names(absent)}; if that is impossible, run on {best}: clusterctl recover"
+
+
+def unrepaired_problem(node: int, name: str, damage: str) -> Problem:
+    """Return the problem of a node whose store is intact only in memory."""
+    text = f"the files on {name} are intact only in memory: {damage}"
+    fix = f"on {name}: clusterctl backup FILE, then check the disk and run clusterctl doctor --deep"
+    return error("store", node, text, fix, code="store_unrepaired")
 
 
 def identity_problem(node: int, name: str) -> Problem:

@@ -16,7 +16,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
-from cfs.errors import Conflict
+from cfs.errors import Conflict, DiskFailed
 from cfs.io.background import paced
 from cfs.tree.entries import Entry
 from clusterd.config import amend, device_section
@@ -75,14 +75,14 @@ class ManualRecovery:
                 "log_index": copy.index,
                 "epoch": ring_text(copy.epoch) or "",
                 "era": copy.era,
+                "partial": copy.partial,
             }
             for copy in found.copies
         ]
         verdict = self._views.quorum()
         # An objection is irrelevant if a primary opens once this node is quorate: the node catches up first.
-        hopeless = found.needed and (
-            found.leader is None or not all(c.reliable for c in found.copies if c.node == node.me)
-        )
+        may_open = found.leader is not None and not verdict["quorate"] and not self._has_witness
+        hopeless = found.needed and (not may_open or not all(c.reliable for c in found.copies if c.node == node.me))
         here = sum(config.votes.get(member, 0) for member in members)
         outvoted = 2 * here <= sum(config.votes.values())
         return {
@@ -105,6 +105,7 @@ class ManualRecovery:
             "arbiter": None if config.device is None else "connected" if self._has_witness else "lost",
             "may_be_lost": found.outvoted or (config.device is not None and outvoted),
             "refused": (found.objection if hopeless else "") or None,
+            "loss": found.loss or None,
         }
 
     @property
@@ -162,8 +163,11 @@ class ManualRecovery:
         alive = [missing["name"] for missing in seen["missing"] if missing["answers"]]
         if alive:
             raise Refused(f"still reachable: {', '.join(alive)}. Switch off these nodes or let them rejoin first")
+        if seen["refused"]:
+            raise Refused(seen["refused"])
         gone = ", ".join(missing["name"] for missing in seen["missing"])
         text = f"recovery with the tree of {seen['node_name']} at revision {revision}"
+        text += f" (damaged: {seen['loss']})" if seen["loss"] else ""
         self._write_log(f"{text}; abandoned nodes: {gone or 'none'}", _TAG, who, _WARNING, pid)
         done: list[Step] = []
         arbiter = self._has_witness
@@ -180,6 +184,7 @@ class ManualRecovery:
             "era": self._node.replica.log.era,
             "members": list(self._members),
             "config_version": config.config_version,
+            "loss": seen["loss"],
         }
 
     async def _become_quorate(self, done: list[Step]) -> None:
@@ -229,8 +234,11 @@ class ManualRecovery:
             claim = await self._inform_arbiter()
             done.append({"what": "arbiter", "text": "the arbiter has recorded the recovery, and votes for this node"})
         self._driver.call_core(lambda now: self._node.recover(now, claim, arbiter_lost=not arbiter))
-        await self._until(lambda: not replica.recovering, _LEADS)
+        if not await self._until(lambda: not replica.recovering, _LEADS):
+            raise OutcomeUnknown("the recovered store is still being written: run `clusterctl status`")
         if replica.log.era == era:
+            if trouble := replica.disk_trouble():
+                raise DiskFailed(f"{trouble}. The store is unchanged")
             raise Conflict("the members have changed. The store is unchanged. Check the members, then try again")
         if not await self._until(lambda: not replica.write_refusal() and not replica.survey().needed, _LEADS):
             text = "the tree of this node has been chosen but does not accept writes yet"

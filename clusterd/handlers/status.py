@@ -25,6 +25,7 @@ from clusterd.control.responses.status import (
     Status,
     StoreInfo,
     Trial,
+    Verification,
 )
 from clusterd.control.responses.status import Node as NodeShape
 from clusterd.handlers.cluster_problems import ClusterProblems
@@ -67,6 +68,7 @@ class NodeViews:
         self._wall = wall
         self._loop = loop
         self._predictor = TolerancePredictor(node)
+        self._verified: Verification | None = None
         self._verdict = VerdictSummary()
         self.problems = ClusterProblems(node, version, status=self.status, now=now, unix_time=self.unix_time)
         self.arbiter_address: Callable[[], str | None] = lambda: None
@@ -181,6 +183,10 @@ class NodeViews:
     def config_text(self) -> ConfigText:
         return {"config_version": self._config.config_version, "text": self._config.text.decode("utf-8", "replace")}
 
+    def on_verified(self, result: Verification) -> None:
+        """Record the result of reading the store back from disk."""
+        self._verified = result
+
     def store(self) -> StoreInfo:
         status = self._node.replica.status()
         starving = status.state == "synced" and self._node.endpoint.srp.is_starving(self._now())
@@ -200,6 +206,7 @@ class NodeViews:
             "received": status.received,
             "alarm": status.alarm,
             "level": self._node.replica.state.limits.level,
+            "verified": self._verified,
         }
 
     def _trial(self) -> Trial | None:

@@ -175,6 +175,12 @@ class Node(Router):
         self.endpoint.request_poll()
         self._pump(now)
 
+    def repair_store(self, damage: str, now: float) -> None:
+        """Replace the store's damaged files (see Replica.repair)."""
+        self._check_lease(now)
+        self.replica.repair(damage, now)
+        self._pump(now)
+
     def set_value(self, key: str, data: bytes, now: float) -> None:
         """Publish a status value of this node (see NodeStatus.set_value). Raises BadArgument, TooLarge or QueueFull."""
         self._check_lease(now)

@@ -260,6 +260,8 @@ class Router:
         self.endpoint.srp.set_self_sufficient(sufficient, now)
         if self.replica.needs_new_ring:
             self.endpoint.srp.reform_ring("a new node has all data, and the arbiter needs a proof of it", now)
+        elif self.replica.recovered_late:
+            self.endpoint.srp.reform_ring("forced recovery of the store", now)
         self.endpoint.request_poll()
         self._publish_store_trouble(status.state, now)
         self._reconfig.on_store_status()

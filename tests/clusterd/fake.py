@@ -341,6 +341,9 @@ class FakeBackend(FakeFiles):
         await self._gate("")
         return {"config_version": 3, "changed": ["totem.token"], "needs_restart": []}
 
+    async def verify_store(self) -> Any:
+        return {"time": 1.0, "damage": None, "repaired": False}
+
     async def recovery(self) -> Any:
         """Return the state of a cluster without the nodes in `self.lost`."""
         copy = {"reliable": True, "same": True, "revision": self.revision, "log_index": 9, "epoch": "1.1", "era": 0}

@@ -1,4 +1,4 @@
-"""`recover`: restores a cluster that has permanently lost its majority.
+"""`recover`: restores a cluster that has permanently lost its majority, or whose stores are damaged.
 
 The command first shows the remaining nodes and the writes that may be lost. An operator confirms the recovery by typing
 the cluster's name. A script confirms it by passing the revision printed by --dry-run. The daemon refuses to recover if
@@ -101,8 +101,9 @@ def _situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
     for copy in seen["copies"]:
         yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
     yield ""
-    yield from _wrapped(_loss(seen))
-    yield ""
+    for paragraph in filter(None, (_damage(seen), _loss(seen))):
+        yield from _wrapped(paragraph)
+        yield ""
     if obstacle := _obstacle(seen):
         yield from _wrapped(f"Recovery is not possible now: {obstacle}.")
         return
@@ -136,10 +137,30 @@ def _copy(copy: Copy, seen: Recovery) -> str:
     more = f", {later} later write{'s' * (later != 1)} not yet committed" if later else ""
     text = f"revision {copy['revision']}{wrote}{more}, epoch {copy['epoch'] or '-'}"
     if not copy["reliable"]:
-        text = "its files are unreliable"
+        text = f"damaged, readable up to {text}" if copy["log_index"] else "no readable files"
+        text += ", but files are missing" * bool(copy["log_index"] and copy.get("partial"))
     elif copy["id"] != seen["node_id"]:
         text += ", identical files" if copy["same"] else ", different files"
     return f"{printable(copy['name'])}{' (this node)' * (copy['id'] == seen['node_id'])}: {text}"
+
+
+def _damage(seen: Recovery) -> str:
+    """Describe what this node's damaged store may lack, and which other damaged stores have later writes."""
+    own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
+    sentences = []
+    if loss := seen.get("loss"):
+        sentences.append(f"The store of {printable(seen['node_name'])} is damaged: {printable(loss)}.")
+        if own is not None and own["last_write"]:
+            sentences.append(f"Any write after {_time(own['last_write'])} may be missing.")
+    if later := _damaged_and_later(seen):
+        sentences.append(f"The damaged store of {_joined(later)} has later writes, which this node lacks.")
+    return " ".join(sentences)
+
+
+def _damaged_and_later(seen: Recovery) -> list[str]:
+    """Return the nodes whose damaged stores have a longer log than this node."""
+    own = max((copy["log_index"] for copy in seen["copies"] if copy["id"] == seen["node_id"]), default=0)
+    return [copy["name"] for copy in seen["copies"] if not copy["reliable"] and copy["log_index"] > own]
 
 
 def _loss(seen: Recovery) -> str:
@@ -151,6 +172,8 @@ def _loss(seen: Recovery) -> str:
             "discarded). To keep the other one instead, run this command on one of those nodes."
         )
     known_as = {node["id"]: node["name"] for node in (*seen["missing"], *seen["copies"])}
+    if (seen.get("loss") or _damaged_and_later(seen)) and not seen["missing"] and not seen["removed"]:
+        return "Damaged stores are quarantined on their nodes: clusterctl fs discarded."
     names = _joined([known_as.get(node, f"node {node}") for node in seen["gone"]])
     if seen["may_be_lost"]:
         own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
@@ -177,7 +200,7 @@ def _plan(seen: Recovery) -> Iterator[str]:
         yield "have the arbiter record that these files count from now on, so that it votes for this node"
     elif not seen["quorate"]:
         yield "lower the expected votes to those of the online nodes, so that these nodes become quorate"
-    yield f"make the files of {printable(seen['node_name'])} authoritative"
+    yield f"make the {'readable ' * bool(seen.get('loss'))}files of {printable(seen['node_name'])} authoritative"
     if seen["missing"]:
         keys = "its" if len(seen["missing"]) == 1 else "their"
         yield f"remove {_names(seen['missing'])} from the configuration and invalidate {keys} keys"
@@ -191,10 +214,14 @@ def _result(answer: Recovered) -> Iterator[str]:
         yield f"done     {printable(step['text'])}"
     for step in answer["remaining"]:
         yield from _wrapped(f"pending  {printable(step['text'])}", "", "         ")
+    if loss := answer.get("loss"):
+        yield from _wrapped(f"Check the files, because the store was damaged: {printable(loss)}.")
     if answer["remaining"]:
         yield "To complete the recovery, remove each of these nodes: clusterctl delnode NAME"
-    else:
+    elif any(step["what"] == "nodes" for step in answer["done"]):
         yield "The cluster has been recovered. Add new nodes before another one fails."
+    else:
+        yield "The cluster has been recovered."
 
 
 def _names(nodes: Iterable[Missing]) -> str:

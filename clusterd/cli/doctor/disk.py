@@ -8,15 +8,39 @@ import time
 
 from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import format_size
+from clusterd.cli.output import format_size, printable
 from clusterd.handlers.problems import disk_problem
 from clusterd.host import owner
 
 _SYNCS = 20
 _GOOD = 0.010  # longest acceptable fsync, in seconds
 _RECENT = 7 * 86400.0  # maximum age in seconds of the quarantined files to report
+_OVERDUE = 2 * 86400.0  # age in seconds of the last read of the store, which should be daily
+_DEEP = "clusterctl doctor --deep"
 _INTENDED = "before "
 """Prefix of the reason for an intended quarantine, such as `before this host joined the cluster prod`."""
+
+
+def store(facts: NodeFacts) -> Finding:
+    """Report what the daemon found when it last read its store back from disk."""
+    if facts.status is None:
+        return skipped("no daemon")
+    found = facts.status["store"]
+    if found["state"] == "damaged":
+        seen = facts.query("recovery") or {}
+        loss = f": {printable(seen['loss'])}" if seen.get("loss") else ""
+        return problem(f"damaged{loss}", "See the quorum check; then check the disk and the memory of this host")
+    if facts.verify_error:
+        return problem(facts.verify_error, "")
+    if (last := found.get("verified")) is None:
+        return skipped("not read back from disk yet", _DEEP)
+    when = time.strftime("%Y-%m-%d %H:%M", time.localtime(last["time"]))
+    if last["damage"] is not None:
+        text = f"damaged on {when}, {'but' if last['repaired'] else 'and not'} repaired: {printable(last['damage'])}"
+        return (warning if last["repaired"] else problem)(text, "Check the disk and the memory of this host")
+    if time.time() - last["time"] > _OVERDUE:
+        return warning(f"last read back from disk on {when}", _DEEP)
+    return ok(f"read back from disk on {when}: no damage")
 
 
 def speed(facts: NodeFacts) -> Finding:
@@ -78,4 +102,5 @@ def quarantine(facts: NodeFacts) -> Finding:
     if not lost:
         return ok("no writes were quarantined in the last 7 days")
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(lost[-1]["time"]))
-    return warning(f"writes were quarantined on this node on {when}", f"clusterctl fs discarded {lost[-1]['id']}")
+    what = "a damaged store was" if all(one["kind"] == "damaged" for one in lost) else "writes were"
+    return warning(f"{what} quarantined on this node on {when}", f"clusterctl fs discarded {lost[-1]['id']}")

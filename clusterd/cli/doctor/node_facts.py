@@ -29,6 +29,7 @@ class NodeFacts:
     config_errors: the errors in the configuration file.
     query_error:   the message of the last failed query, or "".
     query_hint:    the hint of the last failed query, or "".
+    verify_error:  why `verify_store` has failed, or "".
     """
 
     def __init__(self, context: CommandContext) -> None:
@@ -36,6 +37,7 @@ class NodeFacts:
         self.config_errors: list[str] = []
         self.query_error = ""
         self.query_hint = ""
+        self.verify_error = ""
 
     # -- the daemon ------------------------------------------------------------------------------------------
 
@@ -46,6 +48,11 @@ class NodeFacts:
     def query(self, operation: str, *arguments: Any, **named: Any) -> Any:
         """Call a client method and return its answer, or None if it fails."""
         return self._ask(lambda client: getattr(client, operation)(*arguments, **named))
+
+    def verify_store(self) -> None:
+        """Have the daemon read its store back. Call this before `status`, which then contains the result."""
+        if self.query("verify_store") is None:
+            self.verify_error = self.query_error
 
     def _ask(self, ask: Callable[[Client], Any]) -> Any:
         try:

@@ -40,6 +40,7 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("arbiter", arbiter.arbiter),
     ("scheduling", daemon.realtime),
     ("memory", daemon.memory),
+    ("store", disk.store),
     ("disk speed", disk.speed),
     ("disk space", disk.space),
     ("programs", services.programs),
@@ -55,6 +56,8 @@ CHECK_TIMEOUT = 15.0
 def run(context: CommandContext) -> int:
     """Run all checks. Return 1 if any of them found a problem; warnings do not count."""
     facts = NodeFacts(context)
+    if context["deep"]:
+        facts.verify_store()
     found = list(_find(facts))
     rows = [_to_row(name, one) for name, one in found]
 

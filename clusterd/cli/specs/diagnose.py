@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from clusterd.cli.command import Command
+from clusterd.cli.command import Command, Option
 
 COMMANDS = (
     Command(
         "doctor",
         "doctor.run:run",
         "find problems on this node and suggest fixes",
+        options=(Option("deep", "also read the store back from disk, and repair it if it is damaged"),),
         notes="Shows the problems of the whole cluster, as `status` does, and checks the\n"
         "daemon, configuration, network and disk of this node. It also works when the\n"
         "daemon is not running. Skipped checks are marked `-`; run the command as\n"

@@ -8,7 +8,7 @@ COMMANDS = (
     Command(
         "recover",
         "cluster.recover:recover",
-        "resume operation without permanently lost nodes",
+        "resume operation after nodes or their files were lost",
         options=(
             Option("dry-run", "show the situation and the plan without changing anything"),
             Option(
@@ -23,6 +23,7 @@ COMMANDS = (
         "files authoritative and removes the missing nodes. The missing nodes must be\n"
         "switched off and stay off until they are reinstalled. If the command is\n"
         "interrupted, run it again to continue. If two histories conflict, this node's is\n"
-        "kept and the other is quarantined.",
+        "kept and the other is quarantined. If this node's store is damaged, all that is\n"
+        "readable in it is kept, and the command says what may be missing.",
     ),
 )

@@ -15,6 +15,7 @@ class Copy(TypedDict):
     last_write: Unix time of the last write, by the writer's clock. None if the copy has writes that this node lacks.
     unsettled:  number of writes from before a restart that follow the copy's revision in the log. They become valid if
                 this copy is chosen. None if unknown.
+    partial:    whether the copy is damaged so badly that its tree lacks files.
     """
 
     id: int
@@ -27,6 +28,7 @@ class Copy(TypedDict):
     log_index: int
     epoch: str
     era: int
+    partial: NotRequired[bool]
 
 
 class Missing(TypedDict):
@@ -58,6 +60,7 @@ class Recovery(TypedDict):
     arbiter:     connected: it will record the recovery. lost: it cannot, and will be removed. None: not set up.
     may_be_lost: whether the nodes in `gone` may have acknowledged writes that no other node has.
     refused:     why this node's copy currently cannot be chosen; None if it can.
+    loss:        what this node's copy may lack because it is damaged; None if it is not.
     """
 
     time: float
@@ -79,6 +82,7 @@ class Recovery(TypedDict):
     may_be_lost: bool
     arbiter: NotRequired[Literal["connected", "lost"] | None]
     refused: str | None
+    loss: NotRequired[str | None]
 
 
 class Step(TypedDict):
@@ -90,6 +94,7 @@ class Recovered(TypedDict):
     """The result of a recovery.
 
     done:      completed steps, in order.
+    loss:      what the recovered copy may lack because it was damaged; None if it was not.
     remaining: steps that failed, with the reason, and steps that were not attempted.
     """
 
@@ -98,3 +103,4 @@ class Recovered(TypedDict):
     era: int
     members: list[int]
     config_version: int
+    loss: NotRequired[str | None]

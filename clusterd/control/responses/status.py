@@ -155,6 +155,19 @@ class RingInfo(TypedDict):
     token_s: NotRequired[float]
 
 
+class Verification(TypedDict):
+    """The result of reading this node's store back from disk.
+
+    time:     Unix time.
+    damage:   what was wrong with the files; None if nothing was.
+    repaired: whether damaged files have been replaced, without any loss.
+    """
+
+    time: float
+    damage: str | None
+    repaired: bool
+
+
 class StoreInfo(TypedDict):
     """This node's store.
 
@@ -165,6 +178,7 @@ class StoreInfo(TypedDict):
     received:     bytes received so far in a state transfer; None if there is none.
     alarm:        whether two histories conflict and an operator must choose one.
     level:        the store level in use (cfs/limits.py). Older daemons omit it.
+    verified:     the last result of reading the store back; None if there is none yet.
     """
 
     state: str
@@ -182,6 +196,7 @@ class StoreInfo(TypedDict):
     received: int | None
     alarm: bool
     level: NotRequired[int]
+    verified: NotRequired[Verification | None]
 
 
 class SocketCounts(TypedDict):

@@ -16,6 +16,7 @@ import json
 import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass
+from time import monotonic, sleep
 from typing import Any
 
 from cfs.limits import CEILINGS, PATH_BYTES
@@ -29,6 +30,7 @@ from transport.ids import MAX_NODE_ID
 
 FORMAT = 1
 _MANIFEST, _CONFIG, _TREE = "manifest.json", "corosync.conf", "tree/"
+_READABLE_TIMEOUT = 5.0  # seconds
 _DAMAGED = "the backup is damaged"
 
 
@@ -72,6 +74,7 @@ def read_cluster(client: Client, time: float) -> Backup:
     Only root and the daemon's user may do this.
     """
     cluster, config = client.connect().cluster, client.config_text()["text"].encode()
+    _wait_until_readable(client)
     mirror, events = Mirror(), client.follow()
     try:
         for event in events:
@@ -85,6 +88,22 @@ def read_cluster(client: Client, time: float) -> Backup:
     mark = mirror.mark
     limits = {**mark["limits"], "level": mark["level"]}
     return Backup(cluster, mark["node"], time, mark["revision"], limits, config, dict(sorted(mirror.files.items())))
+
+
+def _wait_until_readable(client: Client) -> None:
+    """Raise Failed if the node's tree cannot be read, because the daemon would send nothing until it can.
+
+    After a start, that may take a moment. A damaged store is reported at once.
+    """
+    until = monotonic() + _READABLE_TIMEOUT
+    while True:
+        try:
+            client.stat("")
+            return
+        except Failed:
+            if monotonic() >= until or client.status()["store"]["state"] == "damaged":
+                raise
+        sleep(0.1)
 
 
 def pack(backup: Backup) -> bytes:

@@ -304,12 +304,22 @@ def test_scheduling_and_memory(tmp_path: Path):
     assert daemon.realtime(quiet).state == "ok"
 
 
+@pytest.mark.parametrize(
+    ("age", "damage", "repaired", "state"),
+    [(60, None, False, "ok"), (3e5, None, False, "warning"), (60, "x", True, "warning"), (60, "x", False, "problem")],
+)
+def test_last_read_of_the_store(tmp_path: Path, age: float, damage: str | None, repaired: bool, state: str):
+    status = FakeBackend().status()
+    status["store"]["verified"] = {"time": time.time() - age, "damage": damage, "repaired": repaired}
+    assert disk.store(patient(tmp_path, status=status)).state == state
+
+
 def test_quarantined_writes(tmp_path: Path):
     """Only writes that lost a merge are reported, for a week. Files that were replaced when the host joined a
     cluster were given up deliberately."""
 
     def found(age: float, reason: str) -> str:
-        kept = {"id": "a1", "time": time.time() - age, "reason": reason}
+        kept = {"id": "a1", "time": time.time() - age, "kind": "tail", "reason": reason}
         return disk.quarantine(patient(tmp_path, query=lambda _: {"discarded": [kept]})).state
 
     assert found(60.0, "a merge") == "warning"

@@ -96,10 +96,10 @@ TREE = StoreImage(
         (StoreImage(), LocalMode(), "no tree in state/store; to start with an empty one, add --empty-tree"),
         (StoreImage(StoreHealth.OK), LocalMode(), "no tree in"),  # created, but nothing was ever logged
         (TREE, LocalMode(empty_tree=True), "state/store already contains a tree; to serve it, omit --empty-tree"),
-        (StoreImage(StoreHealth.DAMAGED, "tree.db is gone"), LocalMode(), "unreliable: tree.db is gone"),
+        (StoreImage(StoreHealth.DAMAGED, "tree.db is gone"), LocalMode(), "damaged: tree.db is gone"),
         (StoreImage(StoreHealth.DAMAGED, "tree.db is gone"), LocalMode(empty_tree=True), "move this directory away"),
         (StoreImage(existed=True), LocalMode(empty_tree=True), "move this directory away"),
-        (StoreImage(StoreHealth.ROLLED_BACK, "an older one"), LocalMode(), "unreliable: an older one"),
+        (StoreImage(StoreHealth.ROLLED_BACK, "an older one"), LocalMode(), "`clusterctl recover` brings back"),
     ],
 )
 def test_which_trees_are_served(image: StoreImage, wish: LocalMode, objection: str):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.harness.cluster import Cluster
+from tests.harness.damage import DAMAGES
 from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.full
@@ -105,3 +108,82 @@ def test_lost_and_outdated_state_never_leads(lab: Lab) -> None:
     cluster.wait_equal()
     with cluster.client(2) as client:
         assert client.cat("new", linearizable=True)["data"] == b"2"
+
+
+def test_running_nodes_repair_rot_that_all_of_them_have(lab: Lab) -> None:
+    """`doctor --deep` finds and repairs it without a new ring. The result survives a restart (docs/promises.md, S7)."""
+    cluster = lab(3, "totem.token=3000")
+    with cluster.client(1) as client:
+        for number in range(10):
+            client.put(f"f{number}", b"content %d" % number)
+    cluster.wait_equal()
+    ring = cluster.ring()
+    for node in (1, 2, 3):
+        (segment,) = cluster.state_dir(node).glob("store/gen-*/log/*.log")
+        with segment.open("r+b") as file:
+            file.seek(file.read().index(b"content 3"))
+            file.write(b"rotten")
+        (check,) = [one for one in cluster.ctl(node, "doctor", "--deep")[1]["checks"] if one["name"] == "store"]
+        assert check["state"] == "warning" and "but repaired" in check["message"]
+        assert "store: the files on disk are damaged" in cluster.log(node)
+    assert cluster.ring() == ring
+    cluster.kill(1, 2, 3)
+    cluster.start(1, 2, 3)
+    cluster.wait_complete()
+    assert cluster.status(1)["store"]["verified"]["repaired"]
+    with cluster.client(1) as client:
+        assert client.cat("f3")["data"] == b"content 3"
+        assert client.verify_store()["damage"] is None
+
+
+def test_no_damaged_file_is_a_dead_end_for_a_single_node(lab: Lab, tmp_path: Path) -> None:
+    """The node starts, or all commands name `recover`, which brings the files back (docs/promises.md, S7).
+
+    tests/cfs/io/test_damaged_files.py has the same table for several nodes.
+    """
+    cluster = lab(1)
+    store, saved = cluster.state_dir(1) / "store", tmp_path / "saved"
+    with cluster.client(1) as client:
+        client.put("kept", b"first")
+        client.put("kept", b"second")
+        (store / "CURRENT").unlink()
+        assert client.verify_store()["repaired"]  # puts something into the quarantine
+        client.put("kept", b"third")
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.wait_writable(1)
+    with cluster.client(1) as client:
+        client.history("kept")
+    cluster.kill(1)
+    shutil.copytree(store, saved)
+    (tmp_path / "passphrase").write_text("secret")
+    names = sorted(path.relative_to(saved) for path in saved.rglob("*") if path.is_file())
+    assert {"MARKER", "VERIFIED", "tree.db", "history.db", "history.db-wal"} <= {name.name for name in names}
+    for name, (damage, inflict) in product(names, DAMAGES.items()):
+        if damage != "missing" and not (saved / name).stat().st_size:
+            continue
+        shutil.rmtree(store)
+        shutil.copytree(saved, store)
+        inflict(store / name)
+        cluster.start(1)
+        wait_until(lambda: (now := cluster.status(1))["store"]["writable"] or fixes(now), f"{name} {damage}")
+        loss = ""
+        if fixes(cluster.status(1)):
+            assert fixes(cluster.status(1)) == ["on n1: clusterctl recover"]
+            backup = ("backup", str(tmp_path / "backup"), "--passphrase-file", str(tmp_path / "passphrase"))
+            for command in (("fs", "cat", "kept"), backup):
+                assert "clusterctl recover" in cluster.ctl(1, *command)[2]
+            revision = cluster.ctl(1, "recover", "--dry-run")[1]["revision"]
+            code, answer, _ = cluster.ctl(1, "recover", "--yes", str(revision))
+            loss = answer.get("loss", "")
+            assert code == 0 and loss, (name, damage, answer)
+        with cluster.client(1) as client:
+            assert loss.startswith("the database") or client.cat("kept")["data"] == b"third", (name, damage)
+            client.put("later", b"x")
+            assert len(client.discarded()["discarded"]) >= 1
+        cluster.kill(1)
+        assert "Traceback" not in cluster.log(1), (name, damage)
+
+
+def fixes(status: Any) -> list[str]:
+    return [one["fix"] for one in status["problems"] if one["code"] == "store_damaged" and "recover" in one["fix"]]
