@@ -36,7 +36,7 @@ from quorum.node_table import Device, Row
 from quorum.options import MAX_VOTES, QuorumOptions, check, configured_expected
 from quorum.rate_limited_log import RateLimitedLog
 from quorum.votes import objection_to_expected, objection_to_votes, threshold
-from quorum.what_if import ClusterState, QuorumForecast
+from quorum.what_if import ClusterState, Numbers, QuorumForecast
 from transport.core import Log, Timers, earliest
 from transport.errors import BadArgument, Refused, WireError
 from transport.events import ConfigurationChange
@@ -465,10 +465,14 @@ class Votequorum(Service):
     def next_event(self) -> Multicast | Verdict | SaveState | None:
         return self.events.popleft() if self.events else None
 
-    def forecast(self) -> QuorumForecast:
-        """Return the verdicts that would follow failures of members. This node must be in a ring."""
+    def forecast(self, numbers: Mapping[NodeId, Numbers]) -> QuorumForecast:
+        """Return the verdicts that would follow failures of members. This node must be in a ring.
+
+        numbers: those of the other members.
+        """
         e = self._electorate
-        standing = ClusterState(e.present, e.own.expected, e.quorum, e.quorate, e.device_casts)
+        numbers = {**numbers, self.me: Numbers(e.own.expected, e.quorum)}
+        standing = ClusterState(e.present, e.own.expected, e.quorum, e.quorate, e.device_casts, numbers=numbers)
         return QuorumForecast(e.options, standing, self._name_of, e)
 
     def status(self) -> QuorumStatus:

@@ -11,8 +11,9 @@ cluster therefore has few different outcomes.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
+from typing import NamedTuple
 
 from quorum import reasons
 from quorum.electorate import Electorate, Rule
@@ -27,6 +28,13 @@ _MOST_SUMS = 2000  # limit on the sums of votes tried for an even split
 Kind = tuple[int, bool]
 
 
+class Numbers(NamedTuple):
+    """A member's expected votes, and the votes that it needs for quorum."""
+
+    expected: int
+    quorum: int
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterState:
     """The current state of a cluster, taken from a member's verdict.
@@ -34,6 +42,7 @@ class ClusterState:
     votes:  node id -> votes of the members.
     device: a quorum device casts its votes for the members.
     cut_off: members without a connection to the arbiter. They count its vote only as long as another member has one.
+    numbers: those of each member, as far as they are known. The others are taken to be the observer's.
     """
 
     votes: Mapping[NodeId, int]
@@ -42,6 +51,7 @@ class ClusterState:
     quorate: bool
     device: bool = False
     cut_off: frozenset[NodeId] = frozenset()
+    numbers: Mapping[NodeId, Numbers] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +97,7 @@ class QuorumForecast:
         self.members = tuple(sorted(standing.votes))
         self._name_of = name_of
         self._known: dict[tuple[bool, tuple[Kind, ...]], Outcome] = {}
+        self._quorate: dict[tuple[frozenset[NodeId], bool], frozenset[NodeId]] = {}
         for self._past in Past:
             present = self._present_electorate(self.members[0])
             if present.quorate == standing.quorate:
@@ -118,10 +129,32 @@ class QuorumForecast:
 
         device: True if the device votes for `members`; None = unchanged.
         """
-        observer = next(node for node in self.members if node in members)
-        electorate = self._present_electorate(observer)
-        self._form(electorate, members, self.standing.device if device is None else device)
-        return self._outcome(electorate)
+        return self._after(next(node for node in self.members if node in members), members, device)
+
+    def quorate_in(self, members: Collection[NodeId], device: bool) -> frozenset[NodeId]:
+        """Return those of `members` that would be quorate in a ring of them all. Their own numbers may differ."""
+        key = frozenset(members), device
+        if key not in self._quorate:
+            self._quorate[key] = self._find_quorate(members, device)
+        return self._quorate[key]
+
+    def _find_quorate(self, members: Collection[NodeId], device: bool) -> frozenset[NodeId]:
+        # Counting takes milliseconds in a large cluster, and options matter only near half of the votes.
+        votes, numbers = sum(self.standing.votes[node] for node in members), self.standing.numbers.values()
+        if numbers and all(votes >= one.quorum and 2 * votes > one.expected for one in numbers):
+            return frozenset(members)
+        most = votes + self.options.votes_of_device * device
+        if numbers and all(most < min(one.quorum, one.expected // 2) for one in numbers):
+            return frozenset()
+        groups: dict[Numbers | None, list[NodeId]] = {}
+        for node in sorted(members):
+            groups.setdefault(self.standing.numbers.get(node), []).append(node)
+        quorate: set[NodeId] = set()
+        for group in groups.values():  # reports are counted in the order of node ids, so the two ends stand for a group
+            observers = (group[0], group[-1]) if len(groups) > 1 else group[:1]
+            if all(self._after(node, members, device).quorate for node in observers):
+                quorate.update(group)
+        return frozenset(quorate)
 
     def tolerated_failures(self) -> int:
         """Return how many members can fail at the same time, in any combination, without loss of quorum."""
@@ -181,6 +214,13 @@ class QuorumForecast:
 
     # -- simulation ------------------------------------------------------------------------------------------
 
+    def _after(self, observer: NodeId, members: Collection[NodeId], device: bool | None) -> Outcome:
+        electorate = self._present_electorate(observer)
+        if observer in self.standing.numbers:
+            electorate.own.expected, electorate.quorum = self.standing.numbers[observer]
+        self._form(electorate, members, self.standing.device if device is None else device)
+        return self._outcome(electorate)
+
     def _by_impact(self) -> list[NodeId]:
         """Return the members in order of the impact of their loss: most votes first, then the tie breaker.
 
@@ -213,14 +253,15 @@ class QuorumForecast:
     def _form(self, electorate: Electorate, members: Iterable[NodeId], device: bool) -> bool:
         """Apply a membership change and the members' reports. Return True if the last-man-standing window starts.
 
-        All members have the same history, so they report what this node reports.
+        All members report what this node reports, except for numbers of their own.
         """
         ring = tuple(sorted(members))
         electorate.device = Device()
         window = electorate.on_membership(ring)
         word = electorate.node_info()
         votes = self.options.votes
-        infos = {node: replace(word, votes=votes[node]) for node in ring}
+        expected = {node: numbers.expected for node, numbers in self.standing.numbers.items()}
+        infos = {node: replace(word, votes=votes[node], expected=expected.get(node, word.expected)) for node in ring}
         for node in set(ring) - {electorate.me} - set(electorate.previous):  # these nodes have just started
             fresh = Electorate(node, electorate.options, SavedState(), self._name_of, SilentLog())
             infos[node] = fresh.node_info()

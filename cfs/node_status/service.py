@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 
 from cfs.node_status import messages
@@ -143,6 +144,13 @@ class NodeStatus(Service):
             self._changed_keys.clear()
             self._schedule_snapshot()
         self.has_output = True
+
+    def update_value(self, key: str, data: bytes, now: float) -> None:
+        """Set one of the daemon's own values, if it has changed. It stays unset while others use up all the space."""
+        known = self.get_value(self.me, key)
+        if data != (b"" if known is None else known.data):
+            with suppress(Refused):
+                self.set_value(key, data, now)
 
     def write_log_entry(self, time: int, user: str, tag: str, pid: int, priority: int, text: str) -> None:
         """Add an entry to the cluster log. Raises BadArgument.

@@ -40,12 +40,16 @@ class StoreForecast:
     has_level: bool
     log: ReplicatedLog = field(compare=False)
 
-    def kind(self, node: NodeId) -> tuple[object, ...]:
-        """Return a value that is equal for members whose stores are interchangeable."""
+    def kind(self, node: NodeId, votes: int) -> tuple[object, ...]:
+        """Return a value that is equal for members whose stores differ at most in their votes.
+
+        votes: the member's votes in the ring. Stores with other votes than these are not comparable.
+        """
         active, pending = self.sets
         store = next(each for each in self.stores.nodes if each.node == node)
-        votes = active.votes.get(node), pending[1].votes.get(node) if pending else None
-        return votes, node in self.ready, node in self.failed_disks, store.good, store.era, store.ring
+        own = active.votes.get(node), (pending[1] if pending else active).votes.get(node)
+        other_votes = None if own == (votes, votes) else (votes, own)
+        return other_votes, node in self.ready, node in self.failed_disks, store.good, store.era, store.ring
 
     def stores_in(self, members: tuple[NodeId, ...]) -> Stores:
         """Return what a ring of these members would report to the arbiter."""

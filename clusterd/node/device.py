@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from contextlib import suppress
 
 from cfs.replication.witness import DeviceVote
 from clusterd.config.schema import ClusterConfig
@@ -86,7 +85,7 @@ class NodeDevice(Service):
             self.client.close(now)
             self.advance(now)
             self.client = None
-            self._set_view(b"", now)
+            self._context.node_status.update_value(arbiter_view.KEY, b"", now)
 
     def confirm_recovery(self, claim: RecoveryClaim, now: float) -> None:
         """Ask the arbiter to record an operator's recovery. Raises Refused if there is no connection to a witness."""
@@ -164,14 +163,7 @@ class NodeDevice(Service):
         self._published = known
         if vote.cast and (vote.answer is not None or not vote.witness):
             view = ArbiterView(vote.ring_id, self._replica.unbroken, vote.answer)
-            self._set_view(view.encode(), now)
-
-    def _set_view(self, data: bytes, now: float) -> None:
-        status = self._context.node_status
-        before = status.get_value(self._context.me, arbiter_view.KEY)
-        if data != (b"" if before is None else before.data):
-            with suppress(Refused):  # other status values have used up the space, so the view stays unknown
-                status.set_value(arbiter_view.KEY, data, now)
+            self._context.node_status.update_value(arbiter_view.KEY, view.encode(), now)
 
     def _kind_of_foreign_vote(self) -> DeviceVote:
         device = self._context.active_config.config.device

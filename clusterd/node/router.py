@@ -15,7 +15,7 @@ from typing import Any, TypeGuard
 
 from cfs.events import Claim, Outcome, StatusChanged, TreeChanged, TreeReplaced
 from cfs.node_status.service import STORE_STATE_KEY
-from clusterd.node import stop_request
+from clusterd.node import stop_request, votes_view
 from clusterd.node.channels import CONFIG, DEVICE, GROUPS, QUORUM, STATUS, STOP, STORE, SYNC, Outbox
 from clusterd.node.device import NodeDevice
 from clusterd.node.events import GroupRoom, NodeEvent
@@ -241,6 +241,7 @@ class Router:
         lowered = verdict.quorate and self.votequorum.has_lowered_expected_votes
         self.replica.lower_data_set(frozenset(verdict.members) if lowered else None, now)
         self.device.on_verdict(verdict, now)
+        votes_view.publish(self.node_status, verdict, self.active_config.config.quorum, now)
         self._events.append(verdict)
 
     def _on_config_applied(self, event: ConfigApplied, now: float) -> None:
@@ -281,9 +282,7 @@ class Router:
     def _publish_store_trouble(self, state: str, now: float) -> None:
         """Publish a damaged store or failing disk as a status value, so that the other nodes can show it."""
         trouble = state.encode() if state in ("damaged", "disk_error") else b""
-        known = self.node_status.get_value(self.me, STORE_STATE_KEY)
-        if trouble != (known.data if known is not None else b""):
-            self.node_status.set_value(STORE_STATE_KEY, trouble, now)
+        self.node_status.update_value(STORE_STATE_KEY, trouble, now)
 
     def _on_transport(self, event: ReportedEvent, now: float) -> None:
         if isinstance(event, Delivery):

@@ -7,6 +7,7 @@ the remaining members write. What depends on an unknown fact is not promised. Se
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -14,19 +15,19 @@ from itertools import islice
 
 from cfs.replication.forecast import StoreForecast
 from cfs.replication.witness import DeviceVote
-from clusterd.node import arbiter_view
+from clusterd.node import arbiter_view, votes_view
 from clusterd.node.arbiter_view import ArbiterView, decode_view
 from clusterd.node.node import Node
 from quorum.device.types import Algorithm
 from quorum.device.witness import judge
 from quorum.messages import Flag
-from quorum.what_if import QuorumForecast
+from quorum.what_if import Numbers, QuorumForecast
 from transport.ids import NodeId
 from transport.witness import Reason, WitnessAnswer
 
 ARBITER = 0
 """Stands for the arbiter among the nodes that fail."""
-_MOST_CASES = 32
+_MOST_CASES = 16
 """The most combinations of a given number of failures that are tried. With more, that number is not promised."""
 
 
@@ -111,12 +112,16 @@ class TolerancePredictor:
         quorum = node.votequorum.status()
         if not is_quorate or store is None or store.stores.ring != quorum.verdict.ring_id:
             return Tolerance(arbiter=None if config.device is None else False, obstacle=Obstacle.NO_WRITES)
-        arbiter = self._arbiter()
-        facts = quorum, config.quorum, store, arbiter
+        arbiter, numbers = self._arbiter(), self._numbers()
+        facts = quorum, config.quorum, store, arbiter, numbers
         if facts != self._facts:
             self._facts = facts
-            self._tolerance = _Failures(node.votequorum.forecast(), store, arbiter).tolerance()
+            self._tolerance = _Failures(node.votequorum.forecast(numbers), store, arbiter).tolerance()
         return self._tolerance
+
+    def _numbers(self) -> dict[NodeId, Numbers]:
+        node, options = self._node, self._node.active_config.config.quorum
+        return {member: votes_view.read(node.node_status, member, options) for member in node.votequorum.status().votes}
 
     def _arbiter(self) -> _Arbiter | None:
         node, config, quorum = self._node, self._node.active_config.config, self._node.votequorum.status()
@@ -151,31 +156,36 @@ class _Failures:
 
     def tolerance(self) -> Tolerance:
         kinds = self._kinds()
-        alone = [(nodes, self._obstacle(nodes[:1])) for nodes in kinds]
-        nodes = tuple(sorted(node for nodes, obstacle in alone if obstacle is None for node in nodes))
+        nodes = tuple(sorted(node for kind in kinds for node in self._spare(kind)))
         arbiter = None if self._arbiter is None else self._obstacle([ARBITER]) is None
         if self._quorum.standing.device and self._quorum.options.votes_of_device:
             kinds.append([ARBITER])
-        count, too_many = 0, sum(len(each) for each in kinds)
+        count = int(nodes == self._members and ([ARBITER] not in kinds or bool(arbiter)))
+        too_many = sum(len(each) for each in kinds) if count else 0
         while count + 1 < too_many:  # fewer failures are never worse, so the number is found by bisection
-            middle = (count + too_many) // 2 if count else 1
+            middle = (count + too_many) // 2
             cases = list(islice(_combinations(kinds, middle), _MOST_CASES + 1))
-            if (middle == 1 or len(cases) <= _MOST_CASES) and all(self._obstacle(lost) is None for lost in cases):
+            if len(cases) <= _MOST_CASES and all(self._obstacle(lost) is None for lost in cases):
                 count = middle
             else:
                 too_many = middle
-        count = count if len(nodes) == len(self._members) else 0
         found = [self._obstacle(lost) for lost in islice(_combinations(kinds, count + 1), _MOST_CASES)]
         obstacle = next((each for each in found if each is not None and each is not Obstacle.VOTES), Obstacle.VOTES)
         return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle))
 
+    def _spare(self, kind: list[NodeId]) -> list[NodeId]:
+        """Return the members of this kind that may fail alone. If one may, so may all that have no more votes."""
+        return kind[bisect_left(kind, True, key=lambda node: self._obstacle([node]) is None) :]
+
     def _kinds(self) -> list[list[NodeId]]:
-        """Return the members in groups. Those of one group are interchangeable, so one of them stands for all."""
+        """Return the members in groups that differ only in their votes, those with the most votes first."""
         arbiter, groups = self._arbiter, dict[object, list[NodeId]]()
         holders = arbiter.answer.record.holders if arbiter is not None and arbiter.answer is not None else ()
-        for node in self._members:
+        votes, numbers = self._quorum.standing.votes, self._quorum.standing.numbers
+        for node in sorted(self._members, key=lambda node: -votes[node]):
             known = None if arbiter is None else (node in arbiter.reached, node in arbiter.unbroken, node in holders)
-            groups.setdefault((self._quorum.kind(node), self._store.kind(node), known), []).append(node)
+            kind = node == self._quorum.breaker, numbers.get(node), self._store.kind(node, votes[node]), known
+            groups.setdefault(kind, []).append(node)
         return list(groups.values())
 
     def _concerns(self, obstacle: Obstacle) -> tuple[NodeId, ...]:
@@ -191,7 +201,7 @@ class _Failures:
         """Return why writes would stop if these failed at once, or None if they would go on."""
         left = tuple(node for node in self._members if node not in lost)
         has_arbiter = self._arbiter is not None and ARBITER not in lost
-        if not left or not self._quorum.after_membership(left, has_arbiter).quorate:
+        if not left or not self._quorum.quorate_in(left, has_arbiter):
             return Obstacle.VOTES
         if left == self._members:  # no new ring forms, so the primary stays open
             return None
@@ -202,11 +212,10 @@ class _Failures:
 
     def _writes(self, store: StoreForecast, left: tuple[NodeId, ...], vote: DeviceVote) -> bool:
         """Return True if a ring of these members would write with this vote of the arbiter."""
-        arbiter, quorate = self._arbiter, frozenset(left)
-        if vote is not DeviceVote.WITNESS and not self._quorum.after_membership(left, device=False).quorate:
-            if arbiter is None or vote is DeviceVote.NONE:
-                return False
-            quorate = quorate.intersection(arbiter.reached)  # each member needs a vote of its own
+        arbiter = self._arbiter
+        quorate = self._quorum.quorate_in(left, device=vote is DeviceVote.WITNESS)
+        if arbiter is not None and vote in (DeviceVote.FOREIGN, DeviceVote.UNANNOUNCED):
+            quorate |= self._quorum.quorate_in(left, device=True) & arbiter.reached  # each needs a vote of its own
         return store.can_write(left, quorate, vote, () if arbiter is None else arbiter.unbroken)
 
     def _store_obstacle(self, left: tuple[NodeId, ...], has_arbiter: bool) -> Obstacle | None:
@@ -218,7 +227,9 @@ class _Failures:
             return Obstacle.LEVEL
         if store.failed_disks.intersection(left):
             return Obstacle.DISK
-        return Obstacle.VOTERS if store.ready.issuperset(left) else Obstacle.STALE_COPY
+        if not store.ready.issuperset(left):
+            return Obstacle.STALE_COPY
+        return Obstacle.VOTERS if self._quorum.quorate_in(left, has_arbiter) == frozenset(left) else Obstacle.VOTES
 
     def _vote(self, left: tuple[NodeId, ...]) -> tuple[DeviceVote, Obstacle]:
         """Return the arbiter's vote for a ring of these members, and the obstacle if that vote does not suffice."""
@@ -251,7 +262,7 @@ def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: t
 
 
 def _combinations(kinds: Sequence[Sequence[NodeId]], count: int) -> Iterator[list[NodeId]]:
-    """Yield each different choice of `count` nodes from groups of interchangeable ones."""
+    """Yield the worst choices of `count` nodes: some from each kind, beginning with those that have the most votes."""
     if not kinds:
         yield []
         return

@@ -225,6 +225,15 @@ MUTANTS: list[Mutant] = [
         harness="story:test_a_full_disk_uses_up_the_spare_node",
     ),
     Mutant(
+        "promise-by-own-numbers",
+        "clusterd/node/tolerance.py",
+        "_Failures(node.votequorum.forecast(numbers), store, arbiter).tolerance()",
+        "_Failures(node.votequorum.forecast({}), store, arbiter).tolerance()",
+        "T1",
+        "The prediction assumes that all members expect the same votes.",
+        harness="story:test_a_member_that_needs_more_votes_than_the_others_counts",
+    ),
+    Mutant(
         "warning-without-a-cause",
         "clusterd/node/tolerance.py",
         "        if self._writes(self._store, left, vote):\n",

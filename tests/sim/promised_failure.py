@@ -62,8 +62,8 @@ def fail(cluster: Cluster, predicted: dict[NodeId, Tolerance], failed: tuple[Nod
             cluster.hosts[node].kill(power=True)
     survivors = [cluster.hosts[node] for node in predicted if node not in failed]
     end = started + predictions.WITHIN * cluster.plan.settings.slowness
-    if ARBITER in failed:  # its last vote counts for a while, which must not be taken for success
-        clock.run(started + predictions.WITHIN / 2)
+    # The old ring and the arbiter's last vote last for a while, which must not be taken for success.
+    clock.run(started + (predictions.WITHIN / 2 if ARBITER in failed else 2 * cluster.plan.settings.token))
     calls: list[Call] = []
     while survivors and clock.now < end and not any(call.outcome == ACKED for call in calls):
         if all(call.ended is not None for call in calls):

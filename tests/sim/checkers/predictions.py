@@ -45,11 +45,14 @@ def check(experiment: Experiment) -> None:
     """Check the predictions of all members. Raises Violation."""
     failed = experiment.failed
     what = " and ".join("the arbiter" if node == ARBITER else f"node {node}" for node in failed)
+    excuses = {Obstacle.ARBITER_UNKNOWN}
+    if any(tolerance.obstacle is not Obstacle.NO_WRITES for tolerance in experiment.predictions.values()):
+        excuses.add(Obstacle.NO_WRITES)  # a member without a quorum of its own does not know that others have one
     for node, tolerance in experiment.predictions.items():
         promised = is_promised(tolerance, failed)
         if promised and not experiment.went_on:
             raise Violation(experiment.at, NAME, f"node {node} said that {what} may fail, but the writes stopped")
-        is_excused = experiment.helped or len(failed) > 1 or tolerance.obstacle is Obstacle.ARBITER_UNKNOWN
+        is_excused = experiment.helped or len(failed) > 1 or tolerance.obstacle in excuses
         if experiment.went_on and not promised and not is_excused:
             text = f"node {node} said that {what} may not fail ({tolerance.obstacle.value}), but the writes went on"
             raise Violation(experiment.at, NAME, text)

@@ -67,6 +67,17 @@ def test_a_corosync_qnetd_with_lms_lets_no_node_fail(story: Story) -> None:
     assert not survives(s, 2, obstacle=Obstacle.FOREIGN_ARBITER)
 
 
+def test_a_member_that_needs_more_votes_than_the_others_counts(story: Story) -> None:
+    """Node 2 has restarted, so it has missed the window in which the others lowered their expected votes."""
+    s = story(4, last_man_standing=True, last_man_standing_window=1.0, expected_votes=3)
+    s.formed()
+    s.kill(2, 3)
+    s.run(0.05)
+    s.start(2)
+    s.run(5.0)
+    assert not survives(s, 1)
+
+
 def test_a_full_disk_uses_up_the_spare_node(story: Story) -> None:
     """The votes of three nodes are present, but only two can write."""
     s = story(3)

@@ -1,0 +1,39 @@
+"""Shares a member's expected votes and threshold, so that all members predict the same (tolerance.py).
+
+They depend on a node's history, for example on when it started, so members of one ring can differ. A member publishes
+them as the status value KEY unless they are the configured ones. docs/protocol.md specifies the encoding.
+"""
+
+from __future__ import annotations
+
+import struct
+
+from cfs.node_status.service import NodeStatus
+from quorum.events import Verdict
+from quorum.options import QuorumOptions, configured_expected
+from quorum.votes import threshold
+from quorum.what_if import Numbers
+from transport.ids import NodeId
+
+KEY = "clusterd/votes"
+_NUMBERS = struct.Struct("!QQ")
+
+
+def publish(status: NodeStatus, verdict: Verdict, options: QuorumOptions, now: float) -> None:
+    """Publish the numbers of this node's verdict. Without quorum they are of no use, because nothing may fail."""
+    numbers = Numbers(verdict.expected, verdict.quorum)
+    if verdict.quorate:
+        status.update_value(KEY, b"" if numbers == _configured(options) else _NUMBERS.pack(*numbers), now)
+
+
+def read(status: NodeStatus, member: NodeId, options: QuorumOptions) -> Numbers:
+    """Return a member's numbers."""
+    value = status.get_value(member, KEY)
+    if value is None or len(value.data) < _NUMBERS.size:
+        return _configured(options)
+    return Numbers(*_NUMBERS.unpack_from(value.data))
+
+
+def _configured(options: QuorumOptions) -> Numbers:
+    expected = configured_expected(options, 0)
+    return Numbers(expected, threshold(expected, 0, counted=len(options.votes), two_node=options.two_node))
