@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from importlib import import_module
 
@@ -48,6 +48,7 @@ class CompatServices:
 
     services:    name -> service. All services of corosync are created together, in the order of the table.
     allows:      returns True if the keys `uidgid.*` let a program use corosync's services. Set by the service cmap.
+    change_votes: sets a node's votes as `clusterctl set-votes` does. Raises ClusterError. Set by the daemon.
     connections: open connections, in the order in which they were opened. The values have no meaning.
     closed:      name of a service -> the number of its closed connections.
     refusals:    the most recent ones.
@@ -60,6 +61,7 @@ class CompatServices:
         self.log = log
         self.services: dict[str, IpcService] = {}
         self.allows: Callable[[Credentials], bool] = lambda credentials: False
+        self.change_votes: Callable[[int, int], Awaitable[None]]
         self.connections: dict[Connection, None] = {}
         self.closed: Counter[str] = Counter()
         self.refusals: deque[Refusal] = deque(maxlen=32)

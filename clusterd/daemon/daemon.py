@@ -64,6 +64,7 @@ from clusterd.daemon.local_mode import LocalMode
 from clusterd.daemon.periodic import PeriodicTasks
 from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.store_verifier import StoreVerifier
+from clusterd.daemon.votes import change_votes
 from clusterd.handlers import running_version
 from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.handlers.operations import OPERATIONS
@@ -228,6 +229,7 @@ class Daemon:
         }
         """Handlers of the events of each message and write. These events do not concern `programs`."""
         self.programs = CompatServices(node, self.backend, self._log)
+        self.programs.change_votes = partial(change_votes, options.socket)
         self.backend.list_programs = self.programs.describe
         self._event_log = EventLog(
             node, self._log, self._notify, self.backend.on_event, self._write_history, loop.call_later

@@ -62,14 +62,30 @@ def configured_votes(client: Client, node: int) -> int:
         return int(amend.last_value(amend.node_section(draft, node), "quorum_votes", "1"))
 
 
-def change_votes(client: Client, node: int, present: int, wanted: int) -> None:
-    """Change a node's votes one at a time, so that two parts of a split network can never both be quorate."""
-    if wanted == present:
-        return
+def change_votes(
+    client: Client, node: int, wanted: int, apply: Callable[[Edit, int], object] | None = None, dry_run: bool = False
+) -> None:
+    """Change a node's votes one at a time, so that two parts of a split network can never both be quorate.
+
+    Every way to change votes uses this function.
+
+    apply:   applies the edit that leads to this number of votes, instead of `change_config`.
+    dry_run: only check the first step, because the others are valid only after it.
+    """
+    present = configured_votes(client, node)
     step = 1 if wanted > present else -1
-    with device_on_standby(client):
-        for count in range(present + step, wanted + step, step):
-            change_config(client, partial(amend.set_votes, node=node, votes=count))
+    edits = {
+        count: partial(amend.set_votes, node=node, votes=count) for count in range(present + step, wanted + step, step)
+    }
+    if edits and dry_run:
+        check_node_change(client, edits[present + step], apply and (lambda edit: apply(edit, present + step)))
+    elif edits:
+        with device_on_standby(client):
+            for count, edit in edits.items():
+                if apply is None:
+                    change_config(client, edit)
+                else:
+                    apply(edit, count)
 
 
 @contextmanager
@@ -99,16 +115,17 @@ def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) ->
         change_config(client, partial(device_section.step_towards, votes=votes))
 
 
-def check_node_change(client: Client, edit: Edit) -> None:
-    """Check the first step of an edit that changes nodes' votes, without changing anything.
+def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], object] | None = None) -> None:
+    """Check the first step of an edit for which the quorum device must stand by, without changing anything.
 
+    preview: checks the edit itself, if it is the first step.
     Raises ConfigRefused if the nodes refuse it.
     """
     if device_section.device_votes(ConfigDraft(client.config_text()["text"].encode())):
         with suppress(ConfigRefused):  # as in `device_on_standby`
             change_config(client, partial(device_section.step_towards, votes=0), dry_run=True)
             return
-    change_config(client, edit, dry_run=True)
+    (preview or partial(change_config, client, dry_run=True))(edit)
 
 
 @contextmanager

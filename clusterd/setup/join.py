@@ -19,7 +19,6 @@ import os
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any
 
 from cfs.limits import LEVEL
@@ -27,7 +26,7 @@ from clusterd import __version__
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
 from clusterd.admission.checks import JOIN_VERSION
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Denied, Failed, NotFound, UsageError
-from clusterd.config import amend, authkey
+from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.values import parse_ip
 from clusterd.host import interfaces
@@ -36,7 +35,7 @@ from clusterd.netcheck import findings
 from clusterd.netcheck.findings import Finding
 from clusterd.netcheck.listening import answer_probes
 from clusterd.setup import addresses, audit, certificate_renewal, create
-from clusterd.setup.config_edit import change_config, change_votes, device_on_standby
+from clusterd.setup.config_edit import change_votes
 from clusterd.setup.https_client import HttpsClient
 from clusterd.setup.names import LinkAddress
 from clusterd.setup.processes import service
@@ -285,8 +284,7 @@ class JoinAttempt:
         me = client.status()["node"]["id"]
         while True:
             try:
-                with device_on_standby(client):
-                    change_config(client, partial(amend.set_votes, node=me, votes=1))
+                change_votes(client, me, 1)
                 return
             except (Conflict, ConfigRefused):
                 if time.monotonic() > deadline:
@@ -307,7 +305,7 @@ class JoinAttempt:
                 for made in certificate_renewal.renew_certificates(client):
                     self._report(f"created {made}")
                 if request.votes != 1:  # a new node starts with one vote
-                    change_votes(client, client.status()["node"]["id"], 1, request.votes)
+                    change_votes(client, client.status()["node"]["id"], request.votes)
         except ClientError as error:
             votes = ""
             if request.votes != 1:

@@ -177,12 +177,12 @@ def remove_from_nodelist(client: Client, node: responses.Node, report: ReportSte
     """Remove a node from the nodelist. Raises NoQuorum, ConfigRefused, Conflict and OutcomeUnknown."""
     ident, before = node["id"], configured_votes(client, node["id"])
     try:
-        change_votes(client, ident, before, min(before, 1))
+        change_votes(client, ident, min(before, 1))
         with device_on_standby(client):
             change_config(client, partial(amend.remove_node, node=ident))
     except (ConfigRefused, Conflict, Failed):  # the node stays, so restore its votes
         with contextlib.suppress(ClientError):
-            change_votes(client, ident, configured_votes(client, ident), before)
+            change_votes(client, ident, before)
         raise
     report(f"removed {node['name']}; its keys are no longer valid, and the cluster key is being replaced")
 

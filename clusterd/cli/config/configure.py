@@ -11,7 +11,6 @@ import difflib
 import sys
 import threading
 import time
-from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -97,9 +96,18 @@ def _check_offline_nodes(client: Client, before: str, after: str) -> None:
 
 def _already_set(context: CommandContext, client: Client, done: str, already: str = "already set") -> dict[str, Any]:
     """Return the answer for a value that is already set. If the last change is unconfirmed, wait for its outcome."""
+    answer = _unchanged(context, client)
+    if answer["confirm_s"] is not None and not context["dry-run"]:
+        return _await_outcome(context, client, answer, done)
+    context.print_note(f"{styled('ok', '32')}  {already}; nothing was changed")
+    return answer
+
+
+def _unchanged(context: CommandContext, client: Client) -> dict[str, Any]:
+    """Return the answer of a command that has changed nothing."""
     cluster = client.status()["cluster"]
     trial = cluster.get("trial")
-    answer: dict[str, Any] = {
+    return {
         "config_version": cluster["config_version"],
         "changed": [],
         "needs_restart": [],
@@ -110,10 +118,6 @@ def _already_set(context: CommandContext, client: Client, done: str, already: st
         "dry_run": bool(context["dry-run"]),
         "confirmed": None,
     }
-    if trial and not context["dry-run"]:
-        return _await_outcome(context, client, answer, done)
-    context.print_note(f"{styled('ok', '32')}  {already}; nothing was changed")
-    return answer
 
 
 def _await_outcome(context: CommandContext, client: Client, answer: dict[str, Any], done: str) -> dict[str, Any]:
@@ -276,26 +280,27 @@ def set_address(context: CommandContext) -> int:
 
 
 def set_votes(context: CommandContext) -> int:
-    from clusterd.config import amend
     from clusterd.setup import config_edit, leave
 
     with context.client() as client:
-        node = leave.find_node(client, context["NODE"])
-        present, votes = config_edit.configured_votes(client, node["id"]), context["V"]
-        step = 1 if votes > present else -1
-        counts = range(present + step, votes + step, step) if votes != present else range(0)
-        if context["dry-run"]:
-            counts = counts[:1]  # the next steps are valid only after this one
-        answer: dict[str, Any] = {}
-        with nullcontext() if context["dry-run"] or not counts else config_edit.device_on_standby(client):
-            for count in counts:  # one vote at a time, so that quorums overlap (see quorum/overlap.py)
-                edit = partial(amend.set_votes, node=node["id"], votes=count)
-                answer = apply_change(context, client, edit, f"{node['name']} has {count} vote{'s' * (count != 1)}")
-        if not counts:
-            answer = _already_set(context, client, f"{node['name']} has {votes} vote{'s' * (votes != 1)}")
-        elif counts[-1] != votes:
+        node, votes, dry_run = leave.find_node(client, context["NODE"]), context["V"], bool(context["dry-run"])
+        present, answers = config_edit.configured_votes(client, node["id"]), list[dict[str, Any]]()
+
+        def describe(count: int) -> str:
+            return f"{node['name']} has {count} vote{'s' * (count != 1)}"
+
+        def apply(edit: Edit, count: int) -> None:
+            answers.append(apply_change(context, client, edit, describe(count)))
+
+        config_edit.change_votes(client, node["id"], votes, apply, dry_run)
+        if votes == present:
+            return _print_result(context, _already_set(context, client, describe(votes)))
+        if not answers:  # a dry run whose first step concerns the quorum device
+            context.print_note(f"The quorum device stands by until {describe(votes)}.")
+            answers.append({**_unchanged(context, client), "changed": [describe(votes)]})
+        elif dry_run and abs(votes - present) > 1:
             context.print_note(f"The next steps change one vote at a time, until {node['name']} has {votes}.")
-    return _print_result(context, answer)
+    return _print_result(context, answers[-1])
 
 
 def set_key(context: CommandContext) -> int:

@@ -22,7 +22,6 @@ from clusterd.compat.corosync.session import (
 from clusterd.compat.corosync.verdict_service import MAX_MESSAGE, VerdictService
 from clusterd.compat.ipc.messages import CsError, response
 from clusterd.compat.service import Client
-from clusterd.config import amend
 from clusterd.node.events import NodeEvent
 from quorum.events import Verdict
 from quorum.messages import Flag
@@ -96,15 +95,9 @@ class Votequorum(VerdictService):
 
     async def set_votes(self, node: NodeId, votes: int) -> None:
         """Do the same as `clusterctl set-votes`: change the configuration of all nodes. Raises ClusterError."""
-        admin, active = self.programs.backend.admin, self.programs.node.active_config
-        present = active.config.votes[node]
-        if abs(votes - present) > MAX_VOTE_CHANGE:
+        if abs(votes - self.programs.node.active_config.config.votes[node]) > MAX_VOTE_CHANGE:
             raise BadArgument(f"the votes can change by at most {MAX_VOTE_CHANGE} at once: use `clusterctl set-votes`")
-        step = 1 if votes > present else -1
-        for count in range(present + step, votes + step, step) if votes != present else ():
-            text = amend.next_version(active.config.text, partial(amend.set_votes, node=node, votes=count))
-            await admin.configure(text, active.config.config_version, dry_run=False)
-            await admin.config_confirmed()
+        await self.programs.change_votes(node, votes)
 
 
 class VotequorumSession(CorosyncSession):

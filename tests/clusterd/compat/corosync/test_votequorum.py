@@ -149,25 +149,19 @@ def test_a_refused_change_has_an_error(node: CompatNode, error: Exception, code:
     assert node.logged == []
 
 
-def test_votes_are_changed_in_the_configuration_one_at_a_time(node: CompatNode):
-    """Only then, every majority before a change shares a node with every majority after it."""
-    program, texts = node.connect("votequorum"), []
+def test_votes_are_changed_by_the_workflow_of_clusterctl(node: CompatNode):
+    program, calls = node.connect("votequorum"), []
 
-    async def configure(text: bytes, version: int, dry_run: bool) -> None:
-        assert version == node.node.active_config.config.config_version
-        texts.append(text.count(b"quorum_votes: 2") + 10 * text.count(b"quorum_votes: 3"))
+    async def change_votes(*arguments: int) -> None:
+        calls.append(arguments)
 
-    async def config_confirmed() -> None:
-        texts.append(-1)
-
-    node.admin.configure, node.admin.config_confirmed = configure, config_confirmed
+    node.programs.change_votes = change_votes
 
     async def run() -> tuple[int, bytes]:
         program.send(VOTES, struct.pack("=Ii", 3, 2))
         return await settle(program)
 
-    assert asyncio.run(run()) == (CsError.OK, b"")
-    assert texts == [1, -1, 10, -1]
+    assert (asyncio.run(run()), calls) == ((CsError.OK, b""), [(2, 3)])
 
 
 def test_a_large_change_of_votes_is_refused(node: CompatNode):
