@@ -2,6 +2,7 @@
 
     python certificates.py create                   print a new identity: server key and certificate, authority and key
     python certificates.py sign IDENTITY CLUSTER    sign the request on standard input, and print the certificate
+    python certificates.py check IDENTITY CLUSTER   check that the certificate on standard input was issued to CLUSTER
 
 The names and extensions are those of corosync-qnetd, so that its clients accept them too. The arbiter itself never
 loads the library `cryptography`, which would take half of its memory. This file imports nothing from the project.
@@ -14,7 +15,7 @@ import sys
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
@@ -58,9 +59,26 @@ def sign(identity: bytes, cluster: str, request: bytes) -> bytes:
         isinstance(key, rsa.RSAPublicKey) and key.key_size >= MIN_RSA_BITS
     ):
         raise ValueError(f"the key must be an elliptic-curve key or an RSA key of at least {MIN_RSA_BITS} bits")
-    authority = serialization.load_pem_private_key(identity[identity.rindex(b"-----BEGIN") :], None)
-    assert isinstance(authority, ec.EllipticCurvePrivateKey)
+    authority = _authority_key(identity)
     return _sign(_builder(cluster, key, authority), authority)
+
+
+def check(identity: bytes, cluster: str, certificate: bytes) -> bytes:
+    """Raise ValueError unless this arbiter has issued the certificate (PEM) to the cluster."""
+    found, authority = x509.load_pem_x509_certificate(certificate), _authority_key(identity).public_key()
+    try:
+        authority.verify(found.signature, found.tbs_certificate_bytes, ec.ECDSA(hashes.SHA256()))
+    except InvalidSignature:
+        raise ValueError("the certificate is from another arbiter") from None
+    if found.subject != _name(cluster):
+        raise ValueError(f"the certificate is not for {cluster}")
+    return b""
+
+
+def _authority_key(identity: bytes) -> ec.EllipticCurvePrivateKey:
+    key = serialization.load_pem_private_key(identity[identity.rindex(b"-----BEGIN") :], None)
+    assert isinstance(key, ec.EllipticCurvePrivateKey)
+    return key
 
 
 def _builder(
@@ -96,8 +114,9 @@ def _encode_key(key: ec.EllipticCurvePrivateKey) -> bytes:
 def main(arguments: list[str]) -> int:
     """Return the exit status: 2 for an invalid request, 1 for any other failure."""
     try:
+        run = sign if arguments[0] == "sign" else check
         made = (
-            sign(Path(arguments[1]).read_bytes(), arguments[2], sys.stdin.buffer.read()) if arguments[1:] else create()
+            run(Path(arguments[1]).read_bytes(), arguments[2], sys.stdin.buffer.read()) if arguments[1:] else create()
         )
     except ValueError as error:
         print(error, file=sys.stderr)

@@ -35,10 +35,11 @@ class Owner(Protocol):
 class Connection(asyncio.BufferedProtocol):
     """A connection from one node.
 
-    number:  identifies the connection.
-    address: the node's IP address.
-    cluster: the name in the node's certificate; "" before TLS or without a certificate.
-    key:     the digest of the certificate's key.
+    number:      identifies the connection.
+    address:     the node's IP address.
+    cluster:     the name in the node's certificate; "" before TLS or without a certificate.
+    key:         the digest of the certificate's key.
+    provisional: the key is not confirmed yet.
     """
 
     def __init__(self, number: int, owner: Owner, context: ssl.SSLContext) -> None:
@@ -46,6 +47,7 @@ class Connection(asyncio.BufferedProtocol):
         self.address = ""
         self.cluster = ""
         self.key = ""
+        self.provisional = False
         self._owner = owner
         self._context = context
         self._transport: asyncio.Transport | None = None

@@ -2,6 +2,9 @@
 
 All nodes of a cluster share one key. When a node is removed, the others enroll a new key, and its first use revokes the
 previous one. A token lets a new cluster enroll its first key.
+
+`clusterctl qdevice setup` asks for a provisional key, which exists only in memory. Its nodes get votes apart from all
+other clusters. Only when that works does the command confirm the key, which uses up the token and revokes older keys.
 """
 
 from __future__ import annotations
@@ -17,6 +20,8 @@ from clusterd.admission import tokens
 MAX_NAME = 64
 """The maximum length of a cluster's name in bytes, so that it fits into a certificate (RFC 5280) and a file name."""
 MAX_TOKENS = 100
+PROVISIONAL_TIME = 300.0
+"""Seconds after which a provisional key becomes invalid. A setup takes less, including its rollback."""
 _MAX_NEW_KEYS = 8
 """Maximum number of new keys that wait for their first use. Each interrupted enrollment leaves one."""
 _VERSION = 0xA0  # DER tag
@@ -49,6 +54,14 @@ class EnrolledCluster:
         """Read a file with a valid checksum."""
         fields: Any = json.loads(data)
         return cls(float(fields["since"]), str(fields["key"]), tuple(map(str, fields["new_keys"])))
+
+
+@dataclass(frozen=True, slots=True)
+class ProvisionalKey:
+    """The digest of a key that is not confirmed yet, and the token that has allowed it."""
+
+    key: str
+    token: str = field(repr=False)
 
 
 @dataclass(slots=True)

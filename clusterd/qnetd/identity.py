@@ -43,6 +43,14 @@ class Identity:
         """
         return _run("sign", str(self.path), cluster, given=request)
 
+    def has_issued(self, cluster: str, certificate: bytes) -> bool:
+        """Return True if this arbiter has issued a certificate (PEM) to the cluster. Slow. Raises Failed."""
+        try:
+            _run("check", str(self.path), cluster, given=certificate)
+        except UsageError:
+            return False
+        return True
+
 
 def load_identity(directory: Path) -> Identity:
     """Load the certificates, or create them. Raises Failed and OSError."""

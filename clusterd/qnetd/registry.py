@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from clusterd.admission import tokens
 from clusterd.client.errors import Conflict, Denied, Failed, NotFound, UsageError
-from clusterd.qnetd.enrollment import MAX_NAME, EnrolledCluster, Tokens, key_digest
+from clusterd.qnetd.enrollment import MAX_NAME, PROVISIONAL_TIME, EnrolledCluster, ProvisionalKey, Tokens, key_digest
 from clusterd.qnetd.identity import Identity
 from clusterd.qnetd.state import CLUSTERS, TOKENS, StateDirectory, file_of
 from transport.core import Log
@@ -20,7 +20,8 @@ from transport.core import Log
 class Registry:
     """Tracks the enrolled clusters and the unused tokens, in memory and on disk.
 
-    on_revoked: called with the name of a cluster after one of its keys has been revoked.
+    on_revoked:   called with the name of a cluster after one of its keys, or its provisional key, has been revoked.
+    is_connected: returns True if a node is connected with an enrolled key of this cluster.
     """
 
     def __init__(self, identity: Identity, files: StateDirectory, log: Log) -> None:
@@ -30,6 +31,8 @@ class Registry:
         self._tokens = Tokens.decode(files.read(TOKENS) or b"{}")
         self._files = files
         self.on_revoked: Callable[[str], None] = lambda cluster: None
+        self.is_connected: Callable[[str], bool] = lambda cluster: False
+        self._provisional: dict[str, ProvisionalKey] = {}  # by cluster; at most one for each token
         self._log = log
         self._changing = asyncio.Lock()  # one enrollment at a time, so that each token is used once
         self._saving = set[asyncio.Task[None]]()
@@ -41,6 +44,7 @@ class Registry:
         found = self.clusters.get(cluster)
         if found is None or key not in (found.key, *found.new_keys):
             return False
+        self._drop_provisional(cluster, self._provisional.get(cluster))  # the cluster that it would replace is alive
         if key != found.key:
             self.clusters[cluster] = EnrolledCluster(found.since, key)
             self._save_later(cluster)
@@ -48,6 +52,15 @@ class Registry:
                 self._log.info(f"cluster {cluster}: a new key is in use; the previous one is revoked")
                 self.on_revoked(cluster)
         return True
+
+    def is_provisional(self, cluster: str, key: str) -> bool:
+        return cluster in self._provisional and self._provisional[cluster].key == key
+
+    def _drop_provisional(self, cluster: str, found: ProvisionalKey | None) -> None:
+        """Make a provisional key invalid, unless it is gone already."""
+        if found is not None and self._provisional.get(cluster) is found:
+            del self._provisional[cluster]
+            self.on_revoked(cluster)
 
     def _save_later(self, cluster: str) -> None:
         """Save a cluster's keys. After a failure, the next use of the new key revokes the previous one again."""
@@ -76,14 +89,68 @@ class Registry:
     async def enroll(self, cluster: str, request: bytes, token: str) -> bytes:
         """Return a certificate for the first key of a cluster. Raises ClientError; the token stays valid."""
         async with self._changing:
-            if not self._tokens.accepts(token, time.time()):
-                text = "the token is unknown, has expired or was already used"
-                raise Denied(text, "create a new one on the arbiter's host: clusterd-qnetd invite")
+            self._check_token(token)
             certificate = await self._enroll(cluster, request, replace=False)
             self._tokens.remove(token)
             await self._save_tokens()
         self._log.info(f"cluster {cluster}: enrolled with a token")
         return certificate
+
+    async def check(self, cluster: str, token: str, former: bytes) -> None:
+        """Raise ClientError unless the token can enroll this cluster now.
+
+        former: a certificate that was issued under this name. With it, a restored cluster can replace its original.
+        """
+        async with self._changing:
+            await self._check(cluster, token, former)
+
+    async def _check(self, cluster: str, token: str, former: bytes) -> None:
+        self._check_token(token)
+        _check_name(cluster)
+        if cluster in self.clusters and self.clusters[cluster].key:
+            is_copy = await asyncio.to_thread(self.identity.has_issued, cluster, former) if former else False
+            if not is_copy:
+                raise _name_in_use(cluster)
+        await self._save_tokens()  # tries the disk
+        if self.is_connected(cluster):
+            text = f"the original cluster {cluster} is still running and uses this arbiter"
+            raise Conflict(text, "switch off its nodes and run the command again, or use another arbiter")
+
+    async def enroll_provisionally(self, cluster: str, request: bytes, token: str, former: bytes) -> bytes:
+        """Return a certificate for a provisional key. See `check`."""
+        async with self._changing:
+            self._check_token(token)
+            _check_name(cluster)
+            certificate, key = await self._sign(cluster, request)
+            await self._check(cluster, token, former)  # last, because the original may connect meanwhile
+            for name, earlier in list(self._provisional.items()):
+                if name == cluster or tokens.token_digest(earlier.token) == tokens.token_digest(token):
+                    self._drop_provisional(name, earlier)
+            made = self._provisional[cluster] = ProvisionalKey(key, token)
+            asyncio.get_running_loop().call_later(PROVISIONAL_TIME, self._drop_provisional, cluster, made)
+        return certificate
+
+    async def confirm(self, cluster: str, key: str) -> None:
+        """Make a provisional key the cluster's only one. Raises ClientError; then nothing has changed."""
+        async with self._changing:
+            if not self.is_provisional(cluster, key):
+                text = f"the setup has taken too long, or another cluster named {cluster} has connected meanwhile"
+                raise Conflict(text, "run the command again")
+            token = self._provisional[cluster].token
+            self._check_token(token)
+            enrolled = EnrolledCluster(time.time(), key)
+            await self._write(file_of(CLUSTERS, cluster), enrolled.encode())
+            replaced, self.clusters[cluster] = cluster in self.clusters, enrolled
+            self._provisional.pop(cluster, None)
+            self._tokens.remove(token)
+            with suppress(Failed):  # already logged; the key is on disk, so the enrollment stands
+                await self._save_tokens()
+        self._log.info(f"cluster {cluster}: enrolled with a token{'; its previous keys are revoked' * replaced}")
+
+    def _check_token(self, token: str) -> None:
+        if not self._tokens.accepts(token, time.time()):
+            text = "the token is unknown, has expired or was already used"
+            raise Denied(text, "create a new one on the arbiter's host: clusterd-qnetd invite")
 
     async def enroll_new_key(self, cluster: str, request: bytes) -> bytes:
         """Return a certificate for a further key of a cluster, whose current key the caller has. Raises ClientError."""
@@ -101,17 +168,19 @@ class Registry:
 
     async def _enroll(self, cluster: str, request: bytes, replace: bool) -> bytes:
         """Sign a key and accept it from now on. replace: the cluster may already use another key."""
-        if not 0 < len(cluster.encode()) <= MAX_NAME or not cluster.isprintable():
-            raise UsageError(f"a cluster's name must be printable and have 1 to {MAX_NAME} bytes")
-        certificate = await asyncio.to_thread(self.identity.sign, cluster, request)
-        key = key_digest(ssl.PEM_cert_to_DER_cert(certificate.decode()))
+        _check_name(cluster)
+        certificate, key = await self._sign(cluster, request)
         found = self.clusters.get(cluster) or EnrolledCluster(time.time())
         if found.key not in ("", key) and not replace:
-            text = f"another cluster named {cluster} already uses this arbiter, or this one has lost its key"
-            raise Conflict(text, f"to revoke the old key, run on the arbiter's host: {forget_command(cluster)}")
+            raise _name_in_use(cluster)
         self.clusters[cluster] = found.with_new_key(key)
         await self._save(cluster)
         return certificate
+
+    async def _sign(self, cluster: str, request: bytes) -> tuple[bytes, str]:
+        """Return a certificate and the digest of its key."""
+        certificate = await asyncio.to_thread(self.identity.sign, cluster, request)
+        return certificate, key_digest(ssl.PEM_cert_to_DER_cert(certificate.decode()))
 
     async def forget(self, cluster: str) -> None:
         """Revoke all keys of a cluster. Raises NotFound and Failed.
@@ -145,6 +214,16 @@ class Registry:
 
 def forget_command(cluster: str) -> str:
     return f"clusterd-qnetd forget {shlex.quote(cluster)}"
+
+
+def _check_name(cluster: str) -> None:
+    if not 0 < len(cluster.encode()) <= MAX_NAME or not cluster.isprintable():
+        raise UsageError(f"a cluster's name must be printable and have 1 to {MAX_NAME} bytes")
+
+
+def _name_in_use(cluster: str) -> Conflict:
+    text = f"another cluster named {cluster} already uses this arbiter, or this one has lost its key"
+    return Conflict(text, f"to revoke the old key, run on the arbiter's host: {forget_command(cluster)}")
 
 
 def _not_saved(error: OSError) -> Failed:

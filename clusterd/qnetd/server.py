@@ -17,6 +17,7 @@ from clusterd.qnetd.state import PROBE, RECORDS, StateDirectory, file_of
 from quorum.device.arbiter import Arbiter
 from quorum.device.clusters import MAX_MEMBERS
 from quorum.device.events import Close, Enroll, EnrollReply, ProbeDisk, SaveRecord, Send, StartTls
+from quorum.device.types import Stage
 from transport.core import Log
 from transport.io.alarm import Alarm, clock
 
@@ -24,6 +25,11 @@ MAX_PER_CLUSTER = 2 * MAX_MEMBERS
 """Maximum number of connections with the key of one cluster. Each node may have an old one that has not ended yet."""
 PROBE_SIZE = 128
 """Bytes that a probe writes: about as many as a record has."""
+_PROVISIONAL = "\N{NO-BREAK SPACE}(provisional)"
+"""Follows the name of a cluster with a provisional key in the core. No real name has this kind of space.
+
+Its record ends together with the key, so it is written to the probe's file, which nobody reads.
+"""
 
 
 class ArbiterServer:
@@ -36,6 +42,7 @@ class ArbiterServer:
         self.core = core
         self.registry = registry
         registry.on_revoked = self._on_revoked
+        registry.is_connected = self._is_connected
         self._files = files
         self._log = log
         self._loop = asyncio.get_running_loop()
@@ -64,7 +71,8 @@ class ArbiterServer:
         self._pump()
 
     def on_secured(self, connection: Connection) -> None:
-        if self.registry.accepts(connection.cluster, connection.key):
+        connection.provisional = self.registry.is_provisional(connection.cluster, connection.key)
+        if connection.provisional or self.registry.accepts(connection.cluster, connection.key):
             self._strangers.remove(connection.number)
             if sum(one.cluster == connection.cluster for one in self._connections.values()) > MAX_PER_CLUSTER:
                 self._drop(connection.number, f"too many connections from cluster {connection.cluster}")
@@ -73,7 +81,8 @@ class ArbiterServer:
             text = "connection with a revoked key, perhaps from a node that was removed from its cluster"
             self._log.warning(text, cluster=connection.cluster, address=connection.address)
             connection.cluster = ""  # it may still enroll with a token
-        self.core.on_secured(connection.number, connection.cluster, clock())
+        alias = connection.cluster + _PROVISIONAL if connection.provisional else ""
+        self.core.on_secured(connection.number, connection.cluster, clock(), alias)
         self._pump()
 
     def on_disconnected(self, connection: Connection) -> None:
@@ -83,10 +92,25 @@ class ArbiterServer:
         self._pump()
 
     def _on_revoked(self, cluster: str) -> None:
-        """Close the connections of a cluster that use a revoked key."""
+        """Close the connections of a cluster that use a revoked key, or a provisional one."""
         for connection in list(self._connections.values()):
-            if connection.cluster == cluster and not self.registry.accepts(cluster, connection.key):
+            if connection.cluster != cluster:
+                continue
+            if connection.provisional or not self.registry.accepts(cluster, connection.key):
                 connection.abort()
+        self.core.forget(cluster + _PROVISIONAL)
+
+    def _on_confirmed(self, cluster: str, key: str) -> None:
+        """Let the connections with a key that was provisional continue as those of the cluster."""
+        for connection in self._connections.values():
+            if (connection.cluster, connection.key) == (cluster, key):
+                connection.provisional = False
+        self.core.rename(cluster + _PROVISIONAL, cluster, clock())
+        self._on_revoked(cluster)
+        self._pump()
+
+    def _is_connected(self, cluster: str) -> bool:
+        return any(one.cluster == cluster and not one.provisional for one in self._connections.values())
 
     def _drop(self, number: int, reason: str) -> None:
         self._log.warning(f"connection closed: {reason}", address=self._connections[number].address)
@@ -140,7 +164,7 @@ class ArbiterServer:
     async def _save(self, receipt: int, name: str, data: bytes) -> None:
         error = None
         try:
-            await self._files.write_record(name, data)
+            await self._files.write_record(PROBE if name.endswith(_PROVISIONAL) else name, data)
         except OSError as failure:
             error = failure.strerror or str(failure)
         self.core.on_saved(receipt, error, clock())
@@ -149,8 +173,8 @@ class ArbiterServer:
     async def _enroll(self, asked: Enroll) -> None:
         """Answer a request for a certificate. A refusal has its reason in the first line, and a hint in the second."""
         try:
-            certificate = await self._certificate(asked) if asked.request else b""
-            reply = EnrollReply(time.time(), certificate, self.registry.identity.authority)
+            certificate = await self._certificate(asked) if asked.request or asked.stage else b""
+            reply = EnrollReply(time.time(), certificate, self.registry.identity.authority, stage=asked.stage)
         except ClientError as error:
             reply = EnrollReply(time.time(), refusal=f"{error.message}\n{error.hint}")
             if connection := self._connections.get(asked.client):
@@ -160,15 +184,26 @@ class ArbiterServer:
             self._pump()
 
     async def _certificate(self, asked: Enroll) -> bytes:
-        """Return a new certificate. Raises ClientError.
+        """Carry out a request, and return the new certificate, if any. Raises ClientError.
 
         A node that has shown its cluster's current certificate needs no token. Names that differ in case are different
         clusters.
         """
-        connection = self._connections.get(asked.client)
-        if connection is not None and asked.authorized and asked.cluster == connection.cluster:
-            return await self.registry.enroll_new_key(asked.cluster, asked.request)
-        if not asked.token:
+        connection, cluster = self._connections.get(asked.client), asked.cluster
+        if connection is not None and asked.authorized and cluster == connection.cluster:
+            if not connection.provisional:
+                return await self.registry.enroll_new_key(cluster, asked.request) if asked.request else b""
+            if asked.stage == Stage.CONFIRM:
+                await self.registry.confirm(cluster, connection.key)
+                self._on_confirmed(cluster, connection.key)
+                return b""
+        token = asked.token.decode(errors="replace")
+        if not token or asked.stage == Stage.CONFIRM:
             text = "the cluster's key is no longer valid"
             raise Denied(text, "create a token on the arbiter's host with `clusterd-qnetd invite`, and use that")
-        return await self.registry.enroll(asked.cluster, asked.request, asked.token.decode(errors="replace"))
+        if asked.stage == Stage.PROVISIONAL:
+            return await self.registry.enroll_provisionally(cluster, asked.request, token, asked.former)
+        if asked.stage:
+            await self.registry.check(cluster, token, asked.former)
+            return b""
+        return await self.registry.enroll(cluster, asked.request, token)

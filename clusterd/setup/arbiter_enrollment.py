@@ -20,6 +20,7 @@ from clusterd.setup import certificates
 from clusterd.setup.https_client import connection_error, open_connection
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from quorum.device.frames import FrameSplitter
+from quorum.device.types import Stage
 from quorum.device.wire import KINDS, Kind, Message, decode, encode
 from transport.errors import WireError
 
@@ -29,34 +30,82 @@ COPY_TOKEN = "copy the whole token from `clusterd-qnetd invite`, which runs on t
 
 
 def enroll(
-    host: str, port: int, cluster: str, permission: str | DeviceCredentials, nodes: frozenset[bytes]
+    host: str,
+    port: int,
+    cluster: str,
+    permission: str | DeviceCredentials,
+    nodes: frozenset[bytes],
+    former: bytes | None = None,
 ) -> DeviceCredentials:
     """Return new credentials for the cluster, with a new key that the arbiter has signed.
 
-    The arbiter accepts the previous key until a node uses the new one.
+    The arbiter accepts the previous key until a node uses the new one, or until a provisional one is confirmed.
 
     permission: a token from `clusterd-qnetd invite`, or the cluster's current credentials.
     nodes:      the public keys of the nodes that will have the new key.
+    former:     asks for a provisional key, which arbiters of version 0.3.0 do not have. It is the certificate of the
+                cluster of which this one is a restored copy, or b"".
 
     Raises UsageError for an invalid token, Denied if the arbiter refuses the request or is not the expected one, and
     Failed if it cannot be reached or does not answer properly.
     """
-    if isinstance(permission, str) and not tokens.is_token(permission):
-        raise UsageError("invalid or incomplete token", COPY_TOKEN)
     key, request = certificates.create_request(cluster)
-    with connect(host, port, cluster, permission) as secured:
-        if isinstance(permission, str):
-            _check_fingerprint(secured, permission, host)
-        token = permission.partition(".")[0].encode() if isinstance(permission, str) else None
-        secured.sendall(encode(Message(Kind.ENROLL, seq=2, cluster=cluster, token=token, request=request)))
-        reply = _receive(secured, Kind.ENROLL_REPLY)
-    if reply.refusal is not None:
-        raise _refusal(reply.refusal, host)
-    credentials = DeviceCredentials(key, reply.certificate or b"", reply.authority or b"", nodes)
+    reply = _ask(host, port, cluster, permission, None if former is None else Stage.PROVISIONAL, request, former)
+    provisional = reply.stage == Stage.PROVISIONAL
+    credentials = DeviceCredentials(key, reply.certificate or b"", reply.authority or b"", nodes, provisional)
     if not certificates.is_signed_by(credentials.certificate, credentials.authority):
         hint = "check the log of clusterd-qnetd there"
         raise Failed(f"{host}, port {port}: the arbiter returned an invalid certificate", hint)
     return credentials
+
+
+def check_token(host: str, port: int, cluster: str, token: str, former: bytes) -> bool:
+    """Raise the error that `enroll` would raise, and change nothing. Return False if the arbiter cannot check this."""
+    return _ask(host, port, cluster, token, Stage.CHECK, b"", former).stage == Stage.CHECK
+
+
+def is_enrolled(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> bool:
+    """Return True if the arbiter accepts this key. Raises Failed if it cannot be reached."""
+    try:
+        if _ask(host, port, cluster, credentials, Stage.CHECK).stage == Stage.CHECK:
+            return True
+        with connect(host, port, cluster, credentials) as secured:  # 0.3.0 answers this only for an accepted key
+            secured.sendall(encode(Message(Kind.ECHO_REQUEST, seq=2)))
+            with contextlib.suppress(WireError, OSError):
+                _receive(secured, Kind.SERVER_ERROR)
+                return True
+    except Denied:
+        pass
+    return False
+
+
+def confirm(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> None:
+    """Make a provisional key the cluster's only one. This can be repeated. Raises Denied and Failed."""
+    _ask(host, port, cluster, credentials, Stage.CONFIRM)
+
+
+def _ask(
+    host: str,
+    port: int,
+    cluster: str,
+    permission: str | DeviceCredentials,
+    stage: Stage | None,
+    request: bytes = b"",
+    former: bytes | None = None,
+) -> Message:
+    """Send one request and return the reply. Raises the errors of `enroll`."""
+    if isinstance(permission, str) and not tokens.is_token(permission):
+        raise UsageError("invalid or incomplete token", COPY_TOKEN)
+    message = Message(Kind.ENROLL, seq=2, cluster=cluster, request=request, certificate=former or None, stage=stage)
+    with connect(host, port, cluster, permission) as secured:
+        if isinstance(permission, str):
+            _check_fingerprint(secured, permission, host)
+            message.token = permission.partition(".")[0].encode()
+        secured.sendall(encode(message))
+        reply = _receive(secured, Kind.ENROLL_REPLY)
+    if reply.refusal is not None:
+        raise _refusal(reply.refusal, host)
+    return reply
 
 
 def measure_clock(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> float:

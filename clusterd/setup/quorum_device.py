@@ -2,6 +2,9 @@
 
 The nodes find their key in the tree, and the arbiter's address in corosync.conf. The quorum device gets its votes last,
 after the arbiter has voted for every node. While its arbiter or the votes of nodes change, it has none.
+
+A key for a token is provisional until then (clusterd/qnetd/enrollment.py). Confirming it is the only step of a setup
+that cannot be undone, and it follows the last check.
 """
 
 from __future__ import annotations
@@ -12,11 +15,11 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cfs.limits import DEVICE_LEVEL
 from clusterd.admission.arbiter_check import OWN_ADDRESS, UNKNOWN_NAME
-from clusterd.client import Client, ClientError, Conflict, Denied, Failed, NoQuorum, NotFound, UsageError
+from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
@@ -25,8 +28,9 @@ from clusterd.handlers import running_version
 from clusterd.handlers.running_version import RunningVersion
 from clusterd.handlers.wording import join_names
 from clusterd.setup import arbiter_enrollment
-from clusterd.setup.config_edit import change_config, change_device_votes
-from quorum.device.credentials import PATH, DeviceCredentials
+from clusterd.setup.config_edit import change_config, change_device_votes, check_node_change
+from clusterd.setup.undo import guard
+from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT
 
 if TYPE_CHECKING:
@@ -36,6 +40,7 @@ VOTE_TIMEOUT = 30.0
 """Seconds within which the arbiter must vote for all nodes."""
 _FAR = 0.5
 """A round trip of this many seconds noticeably delays a failover."""
+_MAX_CERTIFICATE = 4096  # bytes
 
 ReportStep = Callable[[str], None]
 
@@ -96,8 +101,8 @@ def check_options(client: Client, status: Status, arbiter: Arbiter) -> None:
     breaker, nodes = arbiter.tie_breaker or "", [str(node["id"]) for node in status["nodes"]]
     if breaker.isdigit() and breaker not in nodes:
         raise UsageError(f"--tie-breaker: no node has the id {breaker}", f"the nodes have {join_names(nodes)}")
-    if not device_section.has_device(ConfigDraft(client.config_text()["text"].encode())):
-        change_config(client, partial(device_section.set_arbiter, keys=arbiter.keys), dry_run=True)
+    if not _has_keys(ConfigDraft(client.config_text()["text"].encode()), arbiter):
+        check_node_change(client, partial(device_section.set_arbiter, keys=arbiter.keys))
 
 
 def check_reachable(client: Client, arbiter: Arbiter) -> float:
@@ -163,41 +168,63 @@ def node_keys(config: ClusterConfig) -> frozenset[bytes]:
     return frozenset(node.identity for node in config.transport.nodes.values())
 
 
-def enroll_again(client: Client, arbiter: Arbiter, cluster: str, nodes: frozenset[bytes]) -> DeviceCredentials | None:
-    """Return new credentials from an arbiter that knows this cluster, or None if it requires a token.
+def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
+    """Return True if the arbiter accepts the cluster's key, so that no token is needed.
 
-    After the removal of a node, the daemon replaces the key too, which revokes the previous one. Then try again.
+    A key that was made for other nodes is not tried: it is the original's, in a copy that version 0.3.0 has restored.
     Raises Failed if the arbiter cannot be reached.
     """
     while True:
         present, revision = read_credentials(client)
-        if present is None:
-            return None
-        made, failure = None, None
+        if present is None or (config.device is None and not node_keys(config) <= present.nodes):
+            return False
+        accepted, failure = False, None
         try:
-            made = arbiter_enrollment.enroll(arbiter.host, arbiter.port, cluster, present, nodes)
-        except (Denied, Failed) as error:
+            accepted = arbiter_enrollment.is_enrolled(arbiter.host, arbiter.port, config.cluster_name, present)
+        except Failed as error:
             failure = error
-        if read_credentials(client)[1] == revision:
-            if isinstance(failure, Failed):
+        if read_credentials(client)[1] == revision:  # the daemon replaces the key after the removal of a node
+            if failure is not None:
                 raise failure
-            return made
+            return accepted
+
+
+def check_token(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> bool:
+    """Raise the error that `enroll` would raise, and change nothing. Return False if the arbiter cannot check this."""
+    return arbiter_enrollment.check_token(arbiter.host, arbiter.port, config.cluster_name, token, _former(client))
+
+
+def enroll(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> DeviceCredentials:
+    """Return provisional credentials for `set_up`. Raises UsageError, Denied and Failed."""
+    name, nodes = config.cluster_name, node_keys(config)
+    return arbiter_enrollment.enroll(arbiter.host, arbiter.port, name, token, nodes, _former(client))
+
+
+def _former(client: Client) -> bytes:
+    """Return the certificate that this cluster, or the original of a restored one, has had before; or b""."""
+    if files := client.files([FORMER_PATH])["files"]:
+        return files[0]["data"][:_MAX_CERTIFICATE]
+    present, _ = read_credentials(client)
+    return present.certificate if present else b""
 
 
 def set_up(
-    client: Client, arbiter: Arbiter, credentials: DeviceCredentials, report: ReportStep, warn: ReportStep
+    client: Client, arbiter: Arbiter, credentials: DeviceCredentials | None, report: ReportStep, warn: ReportStep
 ) -> None:
-    """Make the nodes use an arbiter. If a step fails, restore the previous arbiter, or none."""
+    """Make the nodes use an arbiter. If a step fails, restore the previous arbiter, or none.
+
+    credentials: None to keep the cluster's key.
+    """
     before = ConfigDraft(client.config_text()["text"].encode())
     had, revision = read_credentials(client)
-    is_same = had is not None and had.authority == credentials.authority
-    other = not is_same or not _is_at(before, arbiter)
-    with _rollback(client, before, had, credentials, warn):
-        if device_section.device_votes(before) and other:
+    new = credentials if credentials != had else None
+    provisional = new if new is not None and new.provisional else None
+    with _rollback(client, before, had, new, warn) as finish:
+        if device_section.device_votes(before) and (new is not None or not _is_at(before, arbiter)):
             change_device_votes(client, lambda _: 0)
             report("took the quorum device's votes away, because two arbiters must never vote at the same time")
-        if had != credentials:
-            _write_credentials(client, credentials, revision)
+        if new is not None:
+            _write_credentials(client, new, revision)
             report("stored the cluster's key for the arbiter in the tree")
         if not _has_keys(before, arbiter):
             change_config(client, partial(device_section.set_arbiter, keys=arbiter.keys))
@@ -205,6 +232,26 @@ def set_up(
         _wait_for_votes(client)
         report("the arbiter votes for all nodes")
         change_device_votes(client, device_section.wanted_votes)
+        if provisional is not None:
+            finish()
+            _confirm(arbiter, client.connect().cluster, provisional)
+    try:
+        if provisional is not None:
+            report("the arbiter has stored the cluster's key")
+            with contextlib.suppress(NotFound):
+                client.remove(FORMER_PATH)
+        elif renewed := renew_key(client):
+            report(f"created {renewed}")
+    except ClientError as error:
+        warn(f"the arbiter is set up, but {error.message}; run `clusterctl status`")
+
+
+def _confirm(arbiter: Arbiter, cluster: str, credentials: DeviceCredentials) -> None:
+    """Confirm a provisional key. If the answer is lost, ask again, because the arbiter may have done it."""
+    try:
+        arbiter_enrollment.confirm(arbiter.host, arbiter.port, cluster, credentials)
+    except Failed:
+        arbiter_enrollment.confirm(arbiter.host, arbiter.port, cluster, credentials)
 
 
 def remove(client: Client, report: ReportStep) -> None:
@@ -286,31 +333,60 @@ def _wait_for_votes(client: Client) -> None:
 
 @contextlib.contextmanager
 def _rollback(
-    client: Client, before: ConfigDraft, had: DeviceCredentials | None, new: DeviceCredentials, warn: ReportStep
-) -> Iterator[None]:
-    """Restore the previous arbiter and its credentials if the block fails or is interrupted.
+    client: Client, before: ConfigDraft, had: DeviceCredentials | None, new: DeviceCredentials | None, warn: ReportStep
+) -> Iterator[Callable[[], None]]:
+    """Restore the previous arbiter and its credentials if the block fails, is interrupted or is killed.
 
-    The new credentials stay if they are for the same arbiter, or if there were none. The arbiter revokes the previous
-    key when the new one is used, and with the new one, the next attempt needs no token.
-
-    Other credentials in the tree are from another user's command, which has set up an arbiter meanwhile. That stays.
+    Yield a function after whose call only an error of the block leads to a rollback, and Ctrl-C is ignored.
     """
+
+    def after_kill() -> None:
+        with Client(client.path, name="clusterctl", credential=client.credential) as own:
+            _restore(own, before, had, new, lambda _: None)
+
+    def finish() -> None:
+        if not finishing:
+            finishing.append(signal.signal(signal.SIGINT, signal.SIG_IGN))
+            dismiss_guardian()
+
+    dismiss_guardian, finishing = guard.clean_up_if_killed(after_kill), list[Any]()
     try:
-        yield
+        yield finish
     except BaseException:
         handler = signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C would leave half of the change
         try:
-            if read_credentials(client)[0] in (had, new):
-                warn("restoring the previous settings, which takes a few seconds")
-                change_device_votes(client, lambda _: 0)
-                change_config(client, partial(device_section.restore_device, before=before))
-                if had is not None and had.authority != new.authority:
-                    _write_credentials(client, had, read_credentials(client)[1])
-                change_device_votes(client, device_section.wanted_votes)
+            _restore(client, before, had, new, warn)
         except ClientError as error:
             warn(f"the previous settings are not restored: {error.message}; run `clusterctl qdevice setup` again")
         signal.signal(signal.SIGINT, handler)
         raise
+    finally:
+        if finishing:
+            signal.signal(signal.SIGINT, finishing[0])
+        else:
+            dismiss_guardian()
+
+
+def _restore(
+    client: Client, before: ConfigDraft, had: DeviceCredentials | None, new: DeviceCredentials | None, warn: ReportStep
+) -> None:
+    """Undo `set_up`. Raises ClientError.
+
+    A new key that is not provisional stays, unless it has replaced that for another arbiter: its token is used up.
+    Other credentials in the tree are from another user's command, which has set up an arbiter meanwhile. That stays.
+    """
+    present, revision = read_credentials(client)
+    if new is not None and present not in (had, new):
+        return
+    warn("restoring the previous settings, which takes a few seconds")
+    change_device_votes(client, lambda _: 0)
+    change_config(client, partial(device_section.restore_device, before=before))
+    if new is not None and present == new:
+        if had is not None and (new.provisional or had.authority != new.authority):
+            _write_credentials(client, had, revision)
+        elif new.provisional:
+            client.remove(PATH)
+    change_device_votes(client, device_section.wanted_votes)
 
 
 def _are(names: list[str], what: str) -> str:

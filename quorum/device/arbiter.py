@@ -55,12 +55,16 @@ class Arbiter:
             session.receive(data, now)
             self._after(session)
 
-    def on_secured(self, client: int, cluster: str, now: float) -> None:
-        """TLS has been established. cluster: the name in the client's certificate, or "" if it has none."""
+    def on_secured(self, client: int, cluster: str, now: float, alias: str = "") -> None:
+        """TLS has been established.
+
+        cluster: the name in the client's certificate, or "" if it has none.
+        alias:   the name under which the node gets its votes and its record instead.
+        """
         self._advance(now)
         session = self._sessions.get(client)
         if session is not None:
-            session.on_secured(cluster, now)
+            session.on_secured(cluster, now, alias)
 
     def on_disconnected(self, client: int, now: float) -> None:
         self._advance(now)
@@ -80,6 +84,19 @@ class Arbiter:
         session = self._sessions.get(client)
         if session is not None:
             session.answer_enrollment(reply)
+
+    def rename(self, alias: str, cluster: str, now: float) -> None:
+        """Let the nodes that use an alias continue as this cluster, whose own connections are being closed."""
+        self._advance(now)
+        for session in self._sessions.values():
+            if session.alias == alias:
+                session.alias = ""
+        self._clusters.rename(alias, cluster, now)
+        self._find_next_deadline()
+
+    def forget(self, cluster: str) -> None:
+        """Drop the record of a cluster whose connections are being closed for good."""
+        self._clusters.forget(cluster)
 
     def next_event(self) -> Event | None:
         return self._events.popleft() if self._events else None

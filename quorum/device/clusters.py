@@ -83,8 +83,21 @@ class Clusters:
         """Remove a node whose connection has ended."""
         rule.on_gone(member, now)
         rule.cluster.members.pop(member.node, None)
-        if not rule.cluster.members:
+        if not rule.cluster.members and self._rules.get(rule.cluster.name) is rule:
             del self._rules[rule.cluster.name]
+
+    def forget(self, name: str) -> None:
+        self._witnessed.pop(name, None)
+
+    def rename(self, alias: str, name: str, now: float) -> None:
+        """Let the cluster `alias` replace the cluster `name`. It keeps its votes, and begins without a record."""
+        rule, witnessed = self._rules.pop(alias, None), self._witnessed.pop(alias, None)
+        if rule is None:
+            return
+        rule.cluster.name, self._rules[name] = name, rule
+        if witnessed is rule:
+            witnessed.file, self._witnessed[name] = RecordFile(name, None, self._disk), witnessed
+            witnessed.handle_timeout(now)  # writes the first record
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> None:
         self._disk.on_saved(receipt, error, now)

@@ -11,9 +11,11 @@ key for a corosync-qnetd has no such lines, because only its administrator can s
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 PATH = "priv/qdevice.pem"
+FORMER_PATH = "priv/qdevice-former.pem"
+"""In a restored cluster: the original's certificate, without its key. With it, a token can take over the name."""
 SERVER_NAME = "Qnetd Server"
 """The name in the certificate of every arbiter."""
 MAX_BYTES = 64 << 10
@@ -25,13 +27,15 @@ _NODE = re.compile(rb"^Node: ([0-9a-f]{64})\r?$", re.MULTILINE)
 class DeviceCredentials:
     """The key and certificate of the cluster, and the arbiter's certificate authority, all in PEM format.
 
-    nodes: the public keys of the nodes that have had this key.
+    nodes:       the public keys of the nodes that have had this key.
+    provisional: the arbiter forgets the key unless it is confirmed. This is not part of the file.
     """
 
     key: bytes
     certificate: bytes
     authority: bytes
     nodes: frozenset[bytes] = frozenset()
+    provisional: bool = field(default=False, compare=False)
 
     def encode(self) -> bytes:
         lines = b"".join(b"Node: %s\n" % node.hex().encode() for node in sorted(self.nodes))

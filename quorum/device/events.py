@@ -58,7 +58,9 @@ class Enroll:
     cluster:    the cluster's name, as in the request; not verified.
     authorized: the client has proven with its current certificate that it belongs to this cluster.
     token:      the one-time token, or b"".
-    request:    the certificate signing request in DER format, or b"" to ask only for the arbiter's clock.
+    request:    the certificate signing request in DER format, or b"" if no certificate is wanted.
+    stage:      a value of `Stage`, or 0 to enroll in one step or, without a request, to ask for the arbiter's clock.
+    former:     a certificate (PEM) that the arbiter has issued to the cluster of which this one is a copy, or b"".
     """
 
     client: int
@@ -66,19 +68,23 @@ class Enroll:
     authorized: bool
     token: bytes
     request: bytes
+    stage: int = 0
+    former: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
 class EnrollReply:
     """The answer to a request for a certificate: both certificates in PEM format, or the reason for the refusal.
 
-    date: the Unix time of the arbiter's host in seconds.
+    date:  the Unix time of the arbiter's host in seconds.
+    stage: that of the request. Arbiters that ignore stages send none.
     """
 
     date: float
     certificate: bytes = b""
     authority: bytes = b""
     refusal: str = ""
+    stage: int = 0
 
 
 Event = Send | StartTls | Close | SaveRecord | ProbeDisk | Enroll

@@ -53,6 +53,7 @@ _EXPENSIVE = frozenset((Kind.SET_OPTION, Kind.NODE_LIST, Kind.ASK_FOR_VOTE, Kind
 class Session:
     """One connection.
 
+    alias:   the name of the cluster that the node joins instead of that in its certificate, or "".
     is_open: False once the core has closed it.
     member:  the node, after INIT.
     """
@@ -71,6 +72,7 @@ class Session:
         "_splitter",
         "_starts_tls",
         "address",
+        "alias",
         "client",
         "is_open",
         "member",
@@ -90,6 +92,7 @@ class Session:
         self._splitter = FrameSplitter(KINDS)
         self._name: str | None = None  # the cluster's name, from PREINIT
         self._certified: str | None = None  # the name in the certificate, "" without one; None before TLS
+        self.alias = ""
         self._starts_tls = False
         self._enrolling: int | None = None  # the number of the request that waits for its certificate
         self._received_at = now
@@ -114,8 +117,8 @@ class Session:
         while self.is_open and not self._starts_tls and (frame := self._splitter.next_frame()) is not None:
             self._on_frame(frame, now)
 
-    def on_secured(self, certified: str, now: float) -> None:
-        self._certified, self._starts_tls, self._received_at = certified, False, now
+    def on_secured(self, certified: str, now: float, alias: str = "") -> None:
+        self._certified, self.alias, self._starts_tls, self._received_at = certified, alias, False, now
 
     def close(self, reason: str, now: float) -> None:
         """Close the connection. The node leaves its cluster."""
@@ -133,7 +136,7 @@ class Session:
         seq, self._enrolling = self._enrolling, None
         if seq is None:
             return
-        message = Message(Kind.ENROLL_REPLY, seq=seq, clock_ms=round(reply.date * 1000))
+        message = Message(Kind.ENROLL_REPLY, seq=seq, clock_ms=round(reply.date * 1000), stage=reply.stage or None)
         if reply.refusal:
             message.refusal = reply.refusal
         else:
@@ -188,7 +191,7 @@ class Session:
             self.close("too many decisions about one cluster", now)
             return ErrorCode.NO_ERROR
         if kind == Kind.INIT:
-            self._on_init(message, self._certified, now)
+            self._on_init(message, self.alias or self._certified, now)
             return ErrorCode.NO_ERROR
         if self.member is None or self._rule is None:
             return ErrorCode.INIT_REQUIRED
@@ -222,7 +225,8 @@ class Session:
         cluster = message.cluster or ""
         authorized = certified != "" and certified.casefold() == cluster.casefold()
         self._enrolling = message.seq
-        self._events.append(Enroll(self.client, cluster, authorized, message.token or b"", message.request or b""))
+        token, request, former = message.token or b"", message.request or b"", message.certificate or b""
+        self._events.append(Enroll(self.client, cluster, authorized, token, request, message.stage or 0, former))
         return ErrorCode.NO_ERROR
 
     def _on_init(self, message: Message, cluster: str, now: float) -> None:

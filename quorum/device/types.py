@@ -67,3 +67,14 @@ class WitnessOffer:
 
     version: int = 1
     hold: float = 0.0
+
+
+class Stage(IntEnum):
+    """The steps of an enrollment that changes nothing on the arbiter before its last one."""
+
+    CHECK = 1
+    """Check that the token could enroll the cluster or, without a token, that the connection's key is enrolled."""
+    PROVISIONAL = 2
+    """Sign a key whose nodes get votes apart from all other clusters, and without a record on disk."""
+    CONFIRM = 3
+    """Make the connection's provisional key the cluster's only one, and use up its token."""

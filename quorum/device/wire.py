@@ -162,6 +162,7 @@ class Message:
     authority: bytes | None = None
     refusal: str | None = None
     clock_ms: int | None = None
+    stage: int | None = None
 
     def read(self, body: bytes) -> None:
         """Read the fields from a frame's body. Raises WireError, after it has set the fields before the invalid one."""
@@ -361,6 +362,7 @@ _FIELDS: dict[int, _Field] = {
     0x7714: _Field("authority", Reader.rest, Writer.raw),
     0x7715: _Field("refusal", _read_text, _write_text),
     0x7716: _Field("clock_ms", Reader.u64, _u64),
+    0x7717: _Field("stage", Reader.u8, Writer.u8),
 }
 _NUMBERS = {field.name: number for number, field in _FIELDS.items()}
 
@@ -392,8 +394,8 @@ FIELDS_OF: dict[Kind, tuple[str, ...]] = {
     Kind.VOTE_INFO_REPLY: ("seq",),
     Kind.HEURISTICS_CHANGE: ("seq", "heuristics"),
     Kind.HEURISTICS_CHANGE_REPLY: ("seq", "vote", "ring", "heuristics"),
-    Kind.ENROLL: ("seq", "cluster", "token", "request"),
-    Kind.ENROLL_REPLY: ("seq", "certificate", "authority", "refusal", "clock_ms"),
+    Kind.ENROLL: ("seq", "cluster", "token", "request", "certificate", "stage"),
+    Kind.ENROLL_REPLY: ("seq", "certificate", "authority", "refusal", "clock_ms", "stage"),
 }
 """The fields of each kind, in the order in which real peers send them."""
 

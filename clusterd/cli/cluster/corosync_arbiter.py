@@ -32,6 +32,10 @@ def corosync_credentials(
         return present
     name = f"qdevice-{cluster}"
     created = [] if os.path.exists(f"{name}.key") and os.path.exists(f"{name}.crq") else [f"{name}.key", f"{name}.crq"]
+    if context["dry-run"]:
+        text = f"a request for a certificate would be written to {name}.crq, for the arbiter's administrator to sign"
+        context.print_answer({"qdevice": None, "dry_run": True, "changed": [], "warnings": []}, lambda: text)
+        return None
     if created:  # an earlier request may already be signed
         for path, data in zip(created, certificates.create_request(cluster), strict=True):
             _write(path, data)

@@ -41,12 +41,13 @@ def setup(context: CommandContext) -> int:
         _check_arbiter(client, arbiter, steps)
         if arbiter.algorithm == "lms":
             _explain_lms(context, len(status["nodes"]), steps)
+        if not context["corosync"]:
+            credentials = _enroll(context, client, config, arbiter, steps)
+        elif (credentials := _signed_by_hand(context, client, config, arbiter)) is None:
+            return 0
         if context["dry-run"]:
             answer |= {"qdevice": status["qdevice"], "warnings": steps.warnings}
             context.print_answer(answer, lambda: f"{arbiter.host} would be set up")
-            return 0
-        credentials = _credentials(context, client, config, arbiter, steps)
-        if credentials is None:
             return 0
         quorum_device.set_up(client, arbiter, credentials, steps, steps.warn)
         audit.log(client, f"the arbiter {arbiter.host} was set up")
@@ -77,28 +78,35 @@ def _outcome(device: QuorumDevice | None) -> str:
     return "To see what may fail now, run: clusterctl explain quorum"
 
 
-def _credentials(
+def _signed_by_hand(
+    context: CommandContext, client: Client, config: ClusterConfig, arbiter: Arbiter
+) -> DeviceCredentials | None:
+    """Return the credentials for a corosync-qnetd, or None if the user must first have a request signed."""
+    from clusterd.cli.cluster.corosync_arbiter import corosync_credentials
+    from clusterd.setup import quorum_device
+
+    present, _ = quorum_device.read_credentials(client)
+    current = config.device is not None and (config.device.host, config.device.port) == (arbiter.host, arbiter.port)
+    return corosync_credentials(context, config.cluster_name, arbiter, present if current else None)
+
+
+def _enroll(
     context: CommandContext, client: Client, config: ClusterConfig, arbiter: Arbiter, steps: Steps
 ) -> DeviceCredentials | None:
-    """Return the cluster's credentials for the arbiter, or None if the user must first have a request signed.
+    """Return new credentials, or None if the arbiter accepts the present ones. A dry run only checks the token."""
+    from clusterd.setup import quorum_device
 
-    An arbiter that knows the cluster needs no token.
-    """
-    from clusterd.setup import arbiter_enrollment, quorum_device
-
-    keys, name = quorum_device.node_keys(config), config.cluster_name
-    if context["corosync"]:
-        from clusterd.cli.cluster.corosync_arbiter import corosync_credentials
-
-        present, _ = quorum_device.read_credentials(client)
-        current = config.device is not None and (config.device.host, config.device.port) == (arbiter.host, arbiter.port)
-        return corosync_credentials(context, name, arbiter, present if current else None)
-    if made := quorum_device.enroll_again(client, arbiter, name, keys):
-        steps("the arbiter knows this cluster, and has signed a new key without a token")
+    if quorum_device.has_valid_key(client, arbiter, config):
+        steps("the arbiter knows this cluster, and accepts it without a token")
+    elif not context["dry-run"]:
+        made = quorum_device.enroll(client, arbiter, config, _token(context, arbiter))
+        steps("the arbiter has signed the cluster's key")
         return made
-    made = arbiter_enrollment.enroll(arbiter.host, arbiter.port, name, _token(context, arbiter), keys)
-    steps("the arbiter has signed the cluster's key")
-    return made
+    elif quorum_device.check_token(client, arbiter, config, _token(context, arbiter)):
+        steps("the arbiter accepts the token, which stays valid")
+    else:
+        steps.warn("the token is from this arbiter, whose version cannot check it further without using it up")
+    return None
 
 
 def _token(context: CommandContext, arbiter: Arbiter) -> str:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from clusterd.client.errors import Failed
+from clusterd.client.errors import Conflict, Failed
+from clusterd.qnetd import registry as module
 from clusterd.qnetd import state
 from clusterd.qnetd.enrollment import EnrolledCluster
 from clusterd.qnetd.registry import Registry
@@ -47,3 +50,28 @@ async def test_a_cluster_stays_if_its_file_cannot_be_deleted(tmp_path: Path, mon
         await registry.forget("prod")
     files.close()
     assert registry.accepts("prod", "old")
+
+
+@pytest.mark.parametrize("event", ["none", "original connected", "original returns", "stranger", "late", "disk fails"])
+async def test_a_copy_replaces_a_key_only_if_nothing_objects(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, event: str
+):
+    """Otherwise, the original's key stays valid, also after a restart."""
+    registry, files = await registry_with(tmp_path, EnrolledCluster(1.0, "old"))
+    registry.identity = SimpleNamespace(fingerprint="0" * 64, has_issued=lambda *_: event != "stranger")
+    registry.is_connected = lambda _: event == "original connected"
+    monkeypatch.setattr(registry, "_sign", lambda *_: asyncio.sleep(0, (b"certificate", "new")))
+    monkeypatch.setattr(module, "PROVISIONAL_TIME", 0.0 if event == "late" else 60.0)
+    token, _ = await registry.invite(60.0)
+    with suppress(Conflict, Failed):
+        await registry.enroll_provisionally("prod", b"request", token, b"former")
+        await asyncio.sleep(0.001)
+        assert not registry.accepts("prod", "new")
+        if event == "original returns":
+            assert registry.accepts("prod", "old")
+        if event == "disk fails":
+            monkeypatch.setattr(state, "write_durably", lambda *_: Path("/nowhere").read_bytes())
+        await registry.confirm("prod", "new")
+    files.close()
+    stored = EnrolledCluster.decode(files.read_clusters()["prod"])
+    assert stored.key == registry.clusters["prod"].key == ("new" if event == "none" else "old")

@@ -11,7 +11,7 @@ import pytest
 
 from clusterd.client import Denied, Failed, UsageError
 from clusterd.setup import arbiter_enrollment, certificates
-from clusterd.setup.arbiter_enrollment import enroll, measure_clock
+from clusterd.setup.arbiter_enrollment import check_token, confirm, enroll, is_enrolled, measure_clock
 from quorum.device.credentials import DeviceCredentials
 from tests.clusterd.qnetd.conftest import RunningArbiter, arbiter, connect
 
@@ -62,6 +62,49 @@ def test_another_cluster_with_the_same_name_is_refused(arbiter: RunningArbiter):
     with pytest.raises(Denied, match="another cluster named prod") as refused:
         enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), NODES)
     assert "clusterd-qnetd forget prod" in refused.value.hint
+
+
+@pytest.mark.full
+def test_a_provisional_key_changes_nothing_until_it_is_confirmed(arbiter: RunningArbiter):
+    """A restored copy takes over its original's name. Before that, the original can return, and keeps its key."""
+    where, token = ("127.0.0.1", arbiter.port, "prod"), arbiter.token()
+    original = enroll(*where, arbiter.token(), NODES)
+    assert is_enrolled(*where, original)
+
+    def files() -> dict[str, bytes]:
+        return {str(path): path.read_bytes() for path in arbiter.state.glob("*/*")}
+
+    before = files()
+    assert check_token(*where, token, original.certificate)
+    copy = enroll(*where, token, NODES, original.certificate)
+    assert copy.provisional and not is_enrolled(*where, copy)
+    with pytest.raises(Denied):  # it must not be exchanged for a lasting one
+        enroll(*where, copy, NODES)
+    assert files() == before and is_enrolled(*where, original)
+    with pytest.raises(Denied):
+        confirm(*where, copy)
+    copy = enroll(*where, token, NODES, original.certificate)
+    confirm(*where, copy)
+    confirm(*where, copy)
+    arbiter.stop()
+    arbiter.start()
+    assert (is_enrolled(*where, copy), is_enrolled(*where, original)) == (True, False)
+    with pytest.raises(Denied, match="already used"):
+        check_token(*where, token, original.certificate)
+
+
+@pytest.mark.full
+def test_a_token_takes_over_only_its_own_original_while_that_is_off(arbiter: RunningArbiter):
+    where, token = ("127.0.0.1", arbiter.port, "prod"), arbiter.token()
+    original = enroll(*where, arbiter.token(), NODES)
+    other = enroll("127.0.0.1", arbiter.port, "other", arbiter.token(), NODES)
+    now = certificates.dt.datetime.now(certificates.dt.UTC)
+    forged = certificates.create_node_certificate(certificates.create_authority("x", now), "prod", {"prod"}, now)
+    with connect(arbiter.port, original), pytest.raises(Denied, match="still running"):
+        enroll(*where, token, NODES, original.certificate)
+    for former in (b"", b"junk", other.certificate, forged.certificate):
+        with pytest.raises(Denied, match="another cluster named prod"):
+            check_token(*where, token, former)
 
 
 def test_a_key_is_only_valid_for_its_cluster(arbiter: RunningArbiter):

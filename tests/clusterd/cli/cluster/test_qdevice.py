@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import signal
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ from clusterd.config import device_section
 from clusterd.config.version import equal_except_version
 from clusterd.control.errors import ConfigRefused
 from clusterd.setup import arbiter_enrollment, certificates, quorum_device
+from clusterd.setup.undo import guard
 from quorum.device.credentials import PATH, DeviceCredentials
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
@@ -39,6 +41,9 @@ def arbiter(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> ServedNode:
     monkeypatch.setattr(quorum_device, "_level", lambda client, name: DEVICE_LEVEL)
     monkeypatch.setattr(quorum_device, "VOTE_TIMEOUT", 0.0)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: credentials())
+    monkeypatch.setattr(arbiter_enrollment, "is_enrolled", lambda *_: False)
+    monkeypatch.setattr(arbiter_enrollment, "check_token", lambda *_: True)
+    monkeypatch.setattr(guard, "clean_up_if_killed", lambda _: lambda: None)
     status, device = node.backend.status, node.backend.device()
 
     def with_device() -> Any:
@@ -126,10 +131,61 @@ def test_a_failed_change_keeps_a_valid_key(
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: next(given))
     assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
     monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
-    assert ctl("qdevice", "setup", "10.0.0.9" if is_same else "10.0.0.8").status == 1
+    assert ctl("qdevice", "setup", "10.0.0.9" if is_same else "10.0.0.8", "--token", TOKEN).status == 1
     stored = DeviceCredentials.decode(bytes(arbiter.backend.tree[PATH]["data"]))
     assert stored == made[1 if is_same else 0]
     assert "host: 10.0.0.9" in arbiter.backend.config
+
+
+@pytest.mark.parametrize("failure", ["no vote", "interrupted", "killed", "not confirmed", None])
+def test_a_provisional_key_is_confirmed_last_or_leaves_no_trace(
+    ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch, failure: str | None
+) -> None:
+    """The confirmation revokes the arbiter's older keys, which cannot be undone."""
+    confirmed, guardians, after_kill = [], [], []
+
+    def state() -> tuple[bool, bool]:
+        return PATH in arbiter.backend.tree, "device" in arbiter.backend.config
+
+    def without_vote(_: object) -> list[str]:
+        if failure == "killed":
+            guardians[0]()
+            after_kill.append(state())
+        if failure in ("interrupted", "killed"):
+            raise KeyboardInterrupt
+        return ["n2"] if failure == "no vote" else []
+
+    def confirm(*_: object) -> None:
+        if failure == "not confirmed":
+            raise Denied("its disk is full")
+        confirmed.append(state())
+
+    monkeypatch.setattr(guard, "clean_up_if_killed", lambda clean_up: guardians.append(clean_up) or guardians.clear)
+    monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: replace(credentials(), provisional=True))
+    monkeypatch.setattr(arbiter_enrollment, "confirm", confirm)
+    monkeypatch.setattr(quorum_device, "_without_vote", without_vote)
+    assert (ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0) == (failure is None)
+    assert (state(), confirmed) == (((False, False), []) if failure else ((True, True), [(True, True)]))
+    assert (guardians, after_kill) == ([], [(False, False)] * (failure == "killed"))
+
+
+def test_a_dry_run_checks_the_token(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise Denied("the token has expired")
+
+    monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: pytest.fail("the token was used"))
+    words = ("qdevice", "setup", "10.0.0.9", "--dry-run")
+    assert (ctl(*words).status, ctl(*words, "--token", TOKEN).status) == (2, 0)
+    monkeypatch.setattr(arbiter_enrollment, "check_token", refuse)
+    assert (ctl(*words, "--token", TOKEN).status, arbiter.backend.config) == (8, CONFIG)
+
+
+def test_a_key_of_other_nodes_is_not_used(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A cluster that version 0.3.0 has restored still has the original's key."""
+    monkeypatch.setattr(arbiter_enrollment, "is_enrolled", lambda *_: pytest.fail("the key was used"))
+    ctl("fs", "mkdir", "-p", "priv")
+    ctl("fs", "put", PATH, stdin=credentials().encode())
+    assert "Token from" in ctl("qdevice", "setup", "10.0.0.9").err
 
 
 def test_mistyped_arguments_are_named(ctl: Ctl, arbiter: ServedNode) -> None:
@@ -237,30 +293,32 @@ def test_a_key_that_is_replaced_meanwhile_is_used(
 ) -> None:
     """After the removal of a node, the daemon replaces the key, and the arbiter closes connections with the old one."""
     authority = certificates.create_authority("arbiter", dt.datetime.now(dt.UTC))
-    old, renewed, made = (credentials(authority) for _ in range(3))
+    old, renewed = (credentials(authority) for _ in range(2))
     used = []
 
-    def enroll(host: str, port: int, cluster: str, permission: Any, nodes: frozenset[bytes]) -> DeviceCredentials:
-        used.append(permission)
-        if permission == old:
+    def is_enrolled(host: str, port: int, cluster: str, key: DeviceCredentials) -> bool:
+        used.append(key)
+        if key == old:
             with Client(arbiter.path) as client:
                 client.put(PATH, renewed.encode())
             raise Failed("the connection was closed")
-        return made
+        return True
 
-    monkeypatch.setattr(arbiter_enrollment, "enroll", enroll)
+    monkeypatch.setattr(arbiter_enrollment, "is_enrolled", is_enrolled)
+    monkeypatch.setattr(quorum_device, "node_keys", lambda _: old.nodes)
     with Client(arbiter.path) as client:
         client.mkdir(PATH.rpartition("/")[0], parents=True)
         client.put(PATH, old.encode())
     run = ctl("qdevice", "setup", "10.0.0.9")
     assert (run.status, used) == (0, [old, renewed]), run
+    assert arbiter.backend.tree[PATH]["data"] == renewed.encode()
 
 
 def test_the_token_can_come_from_standard_input(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """`-` reads the token from standard input. Without a token and a terminal, the command names the option."""
     seen: list[object] = []
 
-    def enroll(host: str, port: int, cluster: str, permission: object, nodes: frozenset[bytes]) -> DeviceCredentials:
+    def enroll(host: str, port: int, cluster: str, permission: object, *_: object) -> DeviceCredentials:
         seen.append(permission)
         raise Denied("no")
 
