@@ -165,6 +165,15 @@ GROUP = CommandGroup(
             notes="Copies at once, and then by the schedule; after the first time, only the\nchanged blocks.",
         ),
         _command(
+            "guest release",
+            "release:release",
+            "after a restore, let the guests run again",
+            options=(Option("yes", "confirm that the original cluster is off", short="y"), _DRY_RUN),
+            notes="Restored guests are held, because the original cluster may still run them. This\n"
+            "releases all of them, and starts those that would start after a boot.\n"
+            "`guest start` releases a single one.",
+        ),
+        _command(
             "guest next-id",
             "create:next_id",
             "reserve and print the next free number",

@@ -13,7 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from clusterd.client import AsyncClient, ClientError, NotFound
+from clusterd.client import AsyncClient, ClientError, Conflict, NotFound
+from clusterd.config import held_guests
 from guests.cluster.majority import require_majority
 from guests.config import jobs, storage
 from guests.config.guest_file import guest_path, read_keys
@@ -162,6 +163,30 @@ async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
         if name.isascii() and name.isdigit() and (protection := parse_protection(file.text)):
             found[int(name)] = protection
     return found
+
+
+async def read_held(cluster: AsyncClient) -> set[int]:
+    """Return the guests that are held after a restore."""
+    try:
+        names = [entry["path"].rpartition("/")[2] for entry in (await cluster.ls(held_guests.FOLDER))["entries"]]
+    except NotFound:
+        return set()
+    return {int(name) for name in names if name.isascii() and name.isdigit()}
+
+
+async def require_released(cluster: AsyncClient, vmid: int) -> None:
+    """Raise Conflict if a guest is held after a restore."""
+    if (await read_file(cluster, held_guests.hold_path(vmid))).revision:
+        text = f"guest {vmid} was restored from a backup, and the original cluster may still use its disks"
+        raise Conflict(text, "if that cluster is off, run `clusterctl guest release` first")
+
+
+async def release(cluster: AsyncClient, vmid: int) -> None:
+    """End the hold of a restored guest, if it has one."""
+    change, path = Change(), held_guests.hold_path(vmid)
+    if (file := await read_file(cluster, path)).revision:
+        change.write(path, file._replace(text=file.text or "\n"), "")
+        await change.commit(cluster)
 
 
 def touch(guest: Guest) -> Change:

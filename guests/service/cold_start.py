@@ -7,16 +7,15 @@ bridge is late does not delay the others: it is retried with growing intervals.
 from __future__ import annotations
 
 import asyncio
-import math
 from contextlib import suppress
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum, OutcomeUnknown, Timeout
 from guests.cluster import tree
+from guests.cluster.boot_order import choose_guests, startup_of
 from guests.cluster.overview import require_own_management
 from guests.cluster.reports import Trouble
 from guests.cluster.tree import Guest
-from guests.config.guest_file import is_set, read_keys
-from guests.config.machine import Startup, parse_startup
+from guests.config.guest_file import read_keys
 from guests.config.syntax import parse_number
 from guests.qemu.volumes import Unavailable
 from guests.service.boot_list import cross_off, read_boot_list, write_boot_list
@@ -37,7 +36,7 @@ async def start_after_boot(host: Host) -> None:
     guests = await _wait_for_quorum(host)
     for vmid in read_boot_list(host.places) or []:
         if await _attempt(host, vmid, last=False):
-            await asyncio.sleep(_startup_of(guests[vmid]).up if vmid in guests else 0)
+            await asyncio.sleep(startup_of(guests[vmid]).up if vmid in guests else 0)
         else:
             host.spawn(_retry(host, vmid))
 
@@ -69,13 +68,8 @@ async def _make_list(host: Host) -> dict[int, Guest]:
         await tree.read_protections(host.cluster),
         await tree.read_file(host.cluster, f"nodes/{me}/config"),
     )
-    wanted = [
-        guest
-        for vmid, guest in guests.items()
-        if (protections[vmid].node if vmid in protections else is_set(guest.keys, "onboot"))
-        and not is_set(guest.keys, "template")
-    ]
-    wanted.sort(key=lambda guest: math.inf if (order := _startup_of(guest).order) is None else order)
+    held = await tree.read_held(host.cluster)
+    wanted = choose_guests((guest for vmid, guest in guests.items() if vmid not in held), protections)
     write_boot_list(host.places, [guest.vmid for guest in wanted])
     host.log.info(f"boot: got quorum; guests to start: {', '.join(str(one.vmid) for one in wanted) or 'none'}")
     with suppress(ValueError):
@@ -117,9 +111,3 @@ async def _retry(host: Host, vmid: int) -> None:
         if await _attempt(host, vmid, last=loop.time() >= deadline):
             return
         delay = min(2 * delay, _LAST_RETRY)
-
-
-def _startup_of(guest: Guest) -> Startup:
-    with suppress(ValueError):
-        return parse_startup(guest.keys.get("startup", ""))
-    return Startup()

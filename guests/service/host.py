@@ -116,14 +116,16 @@ class Host:
             activity.ended.set()
             self.changed.set()
 
-    async def require_own(self, vmid: int) -> Guest:
-        """Return a guest of this node, by a linearizable read. Raises NotFound, Conflict and NoQuorum."""
+    async def require_own(self, vmid: int, *, even_if_held: bool = False) -> Guest:
+        """Return a guest that this node may use, by a linearizable read. Raises NotFound, Conflict and NoQuorum."""
         guest = await tree.require_guest(self.cluster, vmid)
         if guest.node != (await tree.require_node(self.cluster))["name"]:
             raise Conflict(f"guest {vmid} belongs to {guest.node} now", "run the command again")
         if lock := guest.keys.get("lock"):
             hint = f"if no other program uses it, remove that line: clusterctl fs edit {guest.path}"
             raise Conflict(f"{vmid}.conf has the line `lock: {lock[:40]}`", hint)
+        if not even_if_held:
+            await tree.require_released(self.cluster, vmid)
         return guest
 
     async def read_storages(self) -> Storages:

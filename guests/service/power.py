@@ -22,8 +22,10 @@ Answer = dict[str, object]
 
 
 async def start(host: Host, caller: Caller, vmid: int) -> Answer:
-    """Start a guest, or let a paused one continue."""
+    """Start a guest, or let a paused one continue. This ends the hold of a restored guest."""
     async with host.occupy(vmid, "it is starting", caller) as activity:
+        await host.require_own(vmid, even_if_held=True)
+        await tree.release(host.cluster, vmid)
         changed = await start_guest(host, activity, "was started")
         host.shutting_down.discard(vmid)
         boot_list.cross_off(host.places, vmid)

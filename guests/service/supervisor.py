@@ -15,6 +15,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
+from clusterd.config import held_guests
+from clusterd.setup.guests import join_first
 from guests.cluster import reports, tree
 from guests.cluster.majority import configured_votes, has_majority
 from guests.cluster.overview import find_other_manager, read_reports
@@ -50,13 +52,17 @@ _MAX_COPIES = 2  # scheduled copies at the same time
 
 @dataclass(frozen=True, slots=True)
 class _View:
-    """The cluster as this node sees it now. It may be out of date."""
+    """The cluster as this node sees it now. It may be out of date.
+
+    held: the restored guests, for which nothing is started.
+    """
 
     status: Status
     owners: dict[int, str]
     protections: dict[int, Protection]
     jobs: list[Job]
     reports: dict[str, Report]
+    held: set[int]
 
     @property
     def me(self) -> str:
@@ -82,7 +88,7 @@ class Supervisor:
         host = self._host
         async with asyncio.TaskGroup() as group:
             group.create_task(_forever(self._follow_verdicts))
-            for path in ("nodes", FOLDER, jobs.PATH):
+            for path in ("nodes", FOLDER, held_guests.FOLDER, jobs.PATH):
                 group.create_task(_forever(partial(self._follow_files, path)))
             while True:
                 host.changed.clear()
@@ -123,8 +129,11 @@ class Supervisor:
         await host.publish()
         listed = jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text)
         owners, protections = await tree.read_owners(cluster), await tree.read_protections(cluster)
-        view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster))
+        held = await tree.read_held(cluster)
+        protections = {vmid: protection for vmid, protection in protections.items() if vmid not in held}
+        view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster), held)
         self._forget_troubles(view)
+        self._report_held(view)
         for vmid, instance in host.instances.items():
             if instance.status in _UNSETTLED:
                 self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid), pause=1.0)
@@ -205,6 +214,15 @@ class Supervisor:
                 elif instance.status == "running" and vmid not in host.activities:
                     host.note(vmid, "has switched itself off")
 
+    def _report_held(self, view: _View) -> None:
+        own = sorted(vmid for vmid in view.held if view.owners.get(vmid) == view.me)
+        text = f"restored guests on {view.me} are held, and do not start by themselves: {join_first(own)}"
+        fix = "If the original cluster is off: clusterctl guest release"
+        for vmid in own:  # one problem for all of them
+            self._host.set_trouble(
+                vmid, "held", Trouble("warning", text, fix, "guests_held") if vmid == own[0] else None
+            )
+
     def _forget_troubles(self, view: _View) -> None:
         """Withdraw the problems of guests and jobs that no longer concern this node."""
         own = {vmid for vmid, node in view.owners.items() if node == view.me}
@@ -214,6 +232,7 @@ class Supervisor:
         wanted |= {(vmid, "run") for vmid in own} | {
             (vmid, "cleanup") for vmid in self._host.places.recorded(arrival.KIND)
         }
+        wanted |= {(vmid, "held") for vmid in own & view.held}
         wanted |= {(vmid, "restart") for vmid in view.protections if view.owners.get(vmid) in offline}
         wanted |= {
             (vmid, subject) for vmid in self._host.instances for subject in ("owner", "guard", "file", "cleanup")
@@ -315,6 +334,8 @@ class Supervisor:
         """Start the copies that are due, the most overdue first."""
         due, online = [], {node["name"] for node in view.status["nodes"] if node["online"]}
         for job in (job for job in view.jobs if view.owners.get(job.vmid) == view.me and not job.disabled):
+            if job.vmid in view.held:
+                continue
             report = view.reports.get(job.target)
             self._host.set_trouble(job.vmid, f"job for {job.target}", _find_job_trouble(job, report))
             if job.every is not None and report is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from clusterd.config import held_guests
 from tests.guests.site import NODES, Site, needs_qemu
 from tests.harness.waiting import wait_until
 
@@ -69,3 +70,17 @@ def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Sit
         wait_until(lambda: client.set_expected(1), "a lower quorum")
     site.wait_counting(ordinary)
     assert "a protected guest cannot start" in site.report(1).troubles[0].text and site.qemus(protected) == []
+
+
+def test_release_starts_the_held_guests_that_would_start_after_a_boot(site: Site) -> None:
+    wanted, other = site.add_guest(onboot=1), site.add_guest()
+    with site.cluster.client(1) as client:
+        client.mkdir(held_guests.FOLDER, parents=True)
+        for vmid in (wanted, other):
+            client.put(held_guests.hold_path(vmid), held_guests.TEXT)
+        assert "guest release" in site.wait_problem("are held")["fix"]
+        site.run("release", "--dry-run")
+        assert site.qemus(wanted) == []
+        assert site.run("release", "--yes")["started"] == [wanted]
+        site.wait_counting(wanted)
+        assert (site.qemus(other), client.ls(held_guests.FOLDER)["entries"]) == ([], [])
