@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.context import CommandContext
@@ -15,8 +16,13 @@ from clusterd.client import Conflict, Failed, NoDaemon, NotFound, UsageError
 if TYPE_CHECKING:
     from clusterd.client import Client
     from clusterd.setup.backup.archive import Backup
-    from clusterd.setup.backup.new_host import NewHost
+    from clusterd.setup.backup.new_host import NewHost, OldArbiter
     from clusterd.state.node_paths import NodePaths
+
+_PROXMOX_STARTS = (
+    "Proxmox VE ignores the hold; if the original may be running, first run: "
+    "systemctl mask pve-guests pve-ha-lrm pve-ha-crm pvescheduler"
+)
 
 
 def restore(context: CommandContext) -> int:
@@ -64,6 +70,9 @@ def _date(backup: Backup) -> str:
 
 def _restore_files(context: CommandContext, client: Client, backup: Backup) -> int:
     from clusterd.cli.files.restoring import Restoration, compare, current_entries, exclusion_reason
+    from clusterd.config import held_guests
+    from clusterd.setup.backup import restored_tree
+    from clusterd.setup.guests import join_first
 
     cluster = client.connect().cluster
     if backup.cluster != cluster and not context["other-cluster"]:
@@ -84,20 +93,29 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup) -> i
     skipped = {path: reason for path in compared if (reason := exclusion_reason(path, paths))}
     plan = {path: now for path, now in compared.items() if now != "same" and path not in skipped}
     rows = [{"path": path, "present": now} for path, now in plan.items()]
+    held = restored_tree.find_guests(path for path, now in plan.items() if now == "missing")
+    held = sorted({*held} - {*restored_tree.find_guests(current)})
     old = [path for path in skipped if compared[path] != "same"]
     if not plan or context["dry-run"] or not context.json:
         lines = [f"{'replace' if now == 'other' else 'create'}  {printable(path)}" for path, now in plan.items()]
         lines += [f"skip     {printable(path)}: {skipped[path]}" for path in old]
+        if held:
+            text = "they may be running elsewhere; if not, run `clusterctl guest release` afterwards"
+            lines.append(f"hold     guests {join_first(held)}: {text}")
         lines = lines or ["the cluster has all these files already; nothing was changed"]
-        answer = {"cluster": cluster, "revision": backup.revision, "plan": rows, "entries": []}
+        answer = {"cluster": cluster, "revision": backup.revision, "plan": rows, "entries": [], "held_guests": held}
         context.print_answer(answer, lambda: "\n".join(lines))
         if not plan or context["dry-run"]:
             return 0
     question = f"Restore {len(plan)} of {len(chosen)} entries as of {_date(backup)}? (yes/no)"
     confirm(question, context["yes"])
+    if held:
+        client.mkdir(held_guests.FOLDER, parents=True)
+    for vmid in held:
+        client.put(held_guests.hold_path(vmid), held_guests.TEXT)
     done = Restoration([entry for entry in chosen if entry.path in plan], paths, overwrite=True)
     done.run(client, current, f"{{}} entries were restored from a backup of {_date(backup)}")
-    answer = {"cluster": cluster, "revision": backup.revision, "plan": rows, "entries": done.rows}
+    answer = {"cluster": cluster, "revision": backup.revision, "plan": rows, "entries": done.rows, "held_guests": held}
     context.print_answer(answer, lambda: "\n".join(done.lines()))
     return done.status
 
@@ -108,25 +126,28 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup) -> i
 def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup) -> int:
     from clusterd.client import Client
     from clusterd.setup import audit, discovery, leave, names
-    from clusterd.setup.backup import new_host
+    from clusterd.setup.backup import new_host, restored_tree
     from clusterd.setup.processes import service
     from clusterd.setup.undo import resume
 
-    steps = Steps(context)
+    steps, held = Steps(context), restored_tree.find_guests(backup.files)
     host = new_host.plan_host(backup, _choose_node(context, backup), names.given_links(dict(context.values)))
     where = ", ".join(host.links.values())
     plan = f"this host becomes {host.name} ({where}), the only node of {backup.cluster}, as of {_date(backup)}"
     node = {"id": host.id, "name": host.name, "addresses": [*host.links.values()]}
     answer: dict[str, Any] = {"cluster": backup.cluster, "node": node}
-    if context["dry-run"]:
-        context.print_answer({**answer, "dry_run": True, "text": host.config.decode()}, lambda: plan)
-        return 0
+    new_host.check_restore(place, backup, host)
+    arbiter = new_host.old_arbiter(backup)
+    answer |= {"arbiter": arbiter.host if arbiter else None, "held_guests": held, "next": _next_steps(arbiter, held)}
     _warn(steps, host, discovery.warn_of_same_name(backup.cluster, set(host.links.values())))
-    question = f"{plan[0].upper()}{plan[1:]}. Nodes that still run the old cluster must be off. Continue? (yes/no)"
-    confirm(question, context["yes"])
+    for warning in (*service.find_obstacles(place), *_describe_limits(place, arbiter, held)):
+        steps.warn(warning)
+    if context["dry-run"]:
+        answer |= {"dry_run": True, "text": host.config.decode(), "warnings": steps.warnings}
+        context.print_answer(answer, lambda: plan)
+        return 0
+    confirm(f"{plan[0].upper()}{plan[1:]}. Continue? (yes/no)", context["yes"])
     swap = resume.lock_host_files(place)  # held until this process exits
-    for obstacle in service.find_obstacles(place):
-        steps.warn(obstacle)
     leave.finish_leaving(place, steps)
     started = new_host.restore_host(place, swap, backup, host, steps)
     with Client(place.socket, name="clusterctl") as client:
@@ -135,8 +156,40 @@ def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup) 
     text = f"\nCluster {backup.cluster} is running with one node, {host.name}. Add the others:\n"
     text += "  clusterctl join-token         on this host: create a one-time token\n"
     text += "  clusterctl add ADDR           on each other host; old members run clusterctl leave --alone first"
+    if answer["next"]:
+        text += "\n\nOnly when the original cluster is off for good:"
+        text += "".join(f"\n  {printable(step['text'])}:\n    {printable(step['command'])}" for step in answer["next"])
     context.print_answer(answer, lambda: text)
     return 0
+
+
+def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[dict[str, str]]:
+    """Return the commands with which the copy takes the original's place, each with its host and its purpose."""
+    rows = []
+    if arbiter and not arbiter.signed_by_hand:
+        rows.append((arbiter.host, "clusterd-qnetd invite", f"on {arbiter.host}, create a new token"))
+    if arbiter:
+        rows.append(("here", arbiter.command, "on this host, take over the arbiter"))
+    if held:
+        rows.append(("here", "clusterctl guest release", "start the guests (only one: clusterctl guest start ID)"))
+    return [{"host": host, "command": command, "text": text} for host, command, text in rows]
+
+
+def _describe_limits(place: NodePaths, arbiter: OldArbiter | None, held: list[int]) -> Iterator[str]:
+    """Yield a warning for each thing that the restored cluster does not take from the backup or from this host."""
+    from clusterd.host import proxmox
+    from clusterd.setup import create, guests
+
+    if arbiter:
+        yield f"the arbiter {arbiter.host} is left out, because the original cluster may still use it"
+    if arbiter and arbiter.heuristics:
+        yield "its heuristics are left out too; set them again after `clusterctl qdevice setup`"
+    if held:
+        yield f"these guests are held, because the original cluster may still run them: {guests.join_first(held)}"
+    if held and proxmox.is_installed():
+        yield _PROXMOX_STARTS
+    if create.standalone_config(place) and (own := guests.find_guests(place, create.node_names(place)).own):
+        yield f"the files of this host's own guests are quarantined, which stops them: {guests.join_first(own)}"
 
 
 def _warn(steps: Steps, host: NewHost, same_name: str | None) -> None:

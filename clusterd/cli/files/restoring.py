@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
+from clusterd.config import held_guests
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
@@ -161,7 +162,7 @@ def exclusion_reason(path: str, named: Iterable[str]) -> str:
     """Return the reason for skipping a file, or "". Of the files named on the command line, only locks are skipped."""
     if path == "corosync.conf" and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"
-    if path.startswith(("priv/lock/", "priv/lease/")) or path == "priv/lease":
+    if path.startswith(("priv/lock/", "priv/lease/", f"{held_guests.FOLDER}/")) or path == "priv/lease":
         return "an old lock"
     if path not in named and _is_secret(path):
         return "an old secret or certificate; to restore it, name its path in the command"
@@ -172,8 +173,8 @@ def _is_secret(path: str) -> bool:
     """Return True for secrets, certificates and join, leave or rename records: old ones must not take effect again."""
     from clusterd.admission import password, tokens
     from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
-    from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
+    from clusterd.handlers.certificate_paths import RENAMING
+    from clusterd.setup.backup.restored_tree import is_key
 
-    node = path.split("/")[1] if path.startswith("nodes/") else ""
-    known = (password.PATH, AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path(node), key_path(node))
-    return path in known or path.startswith((f"{tokens.FOLDER}/", f"{JOINING_FOLDER}/", f"{LEAVING_FOLDER}/"))
+    folders = (f"{tokens.FOLDER}/", f"{JOINING_FOLDER}/", f"{LEAVING_FOLDER}/")
+    return is_key(path) or path in (password.PATH, RENAMING) or path.startswith(folders)

@@ -46,6 +46,7 @@ COMMANDS = (
         "In a running cluster, this lists the files that differ and replaces them\n"
         "after a confirmation; files that are not in the backup stay. On a host\n"
         "without a cluster, it starts the cluster with this host as its only node.\n"
-        "Then add the others.",
+        "Then add the others. The original may still be running, so the copy has no\n"
+        "arbiter and starts no guest until you run the commands that this one prints.",
     ),
 )

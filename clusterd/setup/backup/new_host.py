@@ -2,6 +2,7 @@
 
 The host takes the place of one of the old nodes. The ring's keys are new, and the store starts a history of its own.
 Nodes of the old cluster that still exist therefore cannot interfere; they can join the restored cluster again.
+The copy has no arbiter, and leaves the original's keys and guests alone (restored_tree.py).
 
 The files are written before the daemon starts, the configuration last. Until all steps are complete, an interrupted or
 failed restore is rolled back like an interrupted join (clusterd/setup/undo/).
@@ -9,27 +10,28 @@ failed restore is rolled back like an interrupted join (clusterd/setup/undo/).
 
 from __future__ import annotations
 
+import errno
 import os
+import shlex
+import shutil
+import socket
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from cfs.io import generations
-from cfs.limits import Limits
 from cfs.log.disk_requests import ReplaceStore
 from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage, LogPosition
-from cfs.tree.digest import make_entry
-from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
-from cfs.tree.tree import Tree
-from clusterd.admission import rate_limit, tokens
-from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
-from clusterd.client import Failed
-from clusterd.config import amend, authkey
+from cfs.tree.entries import StateImage
+from clusterd.client import Conflict, Denied, Failed
+from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
-from clusterd.config.schema import NodeSelector, load_config
+from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.version import increment_version
 from clusterd.host import resolver
 from clusterd.setup import addresses, create
+from clusterd.setup.backup import restored_tree
 from clusterd.setup.backup.archive import Backup
 from clusterd.setup.join import find_address_near
 from clusterd.setup.names import LinkAddress
@@ -39,11 +41,10 @@ from clusterd.setup.processes.service import ReportStep, Started
 from clusterd.setup.undo import guard
 from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
-from transport.errors import BadArgument
+from quorum.device.types import DEFAULT_PORT
 from transport.ids import NO_RING, NodeId, RingId
 
-_OUTDATED = ("priv/lock", "priv/lease", tokens.FOLDER, rate_limit.OLD_FAILURES_PATH, JOINING_FOLDER, LEAVING_FOLDER)
-"""Locks, tokens and records of nodes that were joining or leaving. They concern processes that no longer exist."""
+_SPARE_BYTES = 16 << 20  # for the log and the database's journal
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +97,7 @@ def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> Ne
             amend.remove_node(draft, other)
     for key in ("expected_votes", "two_node"):
         amend.set_key(draft, f"quorum.{key}", None)
-    for device in reversed(draft.sections("quorum", "device")):
-        draft.remove(device)
+    device_section.remove_device(draft)
     amend.set_node(draft, node, "quorum_votes", "1")
     lost = tuple(sorted(old[node].keys() - found.keys()))
     for link in lost:
@@ -107,21 +107,85 @@ def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> Ne
     return NewHost(node, name, dict(sorted(found.items())), lost, increment_version(draft.text))
 
 
+class OldArbiter(NamedTuple):
+    """The arbiter in a backup.
+
+    command:        sets it up again.
+    signed_by_hand: its certificates need commands of its administrator, not a token.
+    heuristics:     the original had heuristics, which the command does not bring back.
+    """
+
+    host: str
+    command: str
+    signed_by_hand: bool
+    heuristics: bool
+
+
+def old_arbiter(backup: Backup) -> OldArbiter | None:
+    """Return the original's arbiter, or None if it had none."""
+    draft = ConfigDraft(backup.config)
+    keys = device_section.arbiter_keys(draft)
+    if not keys.get("host"):
+        return None
+    credentials = restored_tree.arbiter_credentials(backup)
+    by_hand = credentials is not None and not credentials.nodes
+    words = ["clusterctl", "qdevice", "setup", keys["host"], *["--corosync"] * by_hand]
+    if keys.get("port", str(DEFAULT_PORT)) != str(DEFAULT_PORT):
+        words += ["--port", keys["port"]]
+    if keys.get("algorithm") == "lms":
+        words += ["--algorithm", "lms"]
+    if keys.get("tie_breaker") == "highest":  # a node id would name a node that is not there
+        words += ["--tie-breaker", "highest"]
+    return OldArbiter(keys["host"], shlex.join(words), by_hand, bool(draft.sections("quorum", "device", "heuristics")))
+
+
+def check_restore(place: NodePaths, backup: Backup, host: NewHost) -> StateImage:
+    """Try all that `restore_host` needs without changing anything, and return the tree. Raises ClientError."""
+    create.check_no_corosync_cluster(place)
+    config, image = _configuration(host, bytes(range(authkey.IDENTITY))), restored_tree.build_tree(backup)
+    if service.running_pid(place) is None:  # a running daemon has the ports itself
+        _check_ports(config, host)
+    size = 2 * sum(len(entry.data) for entry in image.entries.values()) + _SPARE_BYTES
+    for folder, needed in ((place.config.parent, len(config.text)), (place.state, size)):
+        existing = next(one for one in (folder, *folder.parents) if os.path.exists(one))  # noqa: PTH110  never raises
+        if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
+            raise Denied(f"cannot write {folder}", f"nothing was changed; make {existing} a writable directory")
+        if (free := shutil.disk_usage(existing).free) < needed:
+            text = f"{existing} has {free >> 20} MiB free, but the restore needs {(needed >> 20) + 1} MiB"
+            raise Failed(text, "nothing was changed; free some space")
+    return image
+
+
+def _configuration(host: NewHost, identity: bytes) -> ClusterConfig:
+    """Return the configuration for the node with this private key. Raises Failed."""
+    draft = ConfigDraft(host.config)
+    amend.set_node(draft, host.id, "identity", authkey.public_half(identity).hex())
+    try:
+        return load_config(draft.text, NodeSelector(id=host.id))
+    except ConfigError as error:
+        raise Failed(f"the restored configuration would be invalid: {error.lines[0]}", "nothing was changed") from None
+
+
+def _check_ports(config: ClusterConfig, host: NewHost) -> None:
+    """Raise Conflict if another program has the UDP port of a link."""
+    for link, address in host.links.items():
+        port = config.transport.links[link].port
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            try:
+                probe.bind((address, port))
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    hint = f"nothing was changed; find it with ss -lunp 'sport = :{port}', and stop it"
+                    raise Conflict(f"another program is using UDP port {port} of {address}", hint) from None
+
+
 def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost, report: ReportStep) -> Started:
     """Replace this host's files with those of the backup, and start the cluster.
 
     swap: this host's files, which this process must have locked.
     If a step fails, everything is rolled back, and its error is raised.
     """
-    create.check_no_corosync_cluster(place)
-    identity = os.urandom(authkey.IDENTITY)
-    draft = ConfigDraft(host.config)
-    amend.set_node(draft, host.id, "identity", authkey.public_half(identity).hex())
-    try:
-        load_config(draft.text, NodeSelector(id=host.id))
-    except ConfigError as error:
-        raise Failed(f"the restored configuration would be invalid: {error.lines[0]}", "nothing was changed") from None
-    image = _tree(backup)
+    image, identity = check_restore(place, backup, host), os.urandom(authkey.IDENTITY)
     was_running = service.running_pid(place) is not None
 
     def roll_back() -> None:
@@ -138,7 +202,7 @@ def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
             write_store(place, image, host.id)
         place.write(place.authkey, os.urandom(authkey.NEW_KEY))
         place.write(place.identity, identity)
-        place.write(place.config, draft.text, 0o640)
+        place.write(place.config, _configuration(host, identity).text, 0o640)
         report(f"wrote {len(image.entries)} files and directories, the configuration and new keys")
         started = create.create_cluster(place, NewCluster(backup.cluster, host.name, {}, host.id), report)
     except BaseException:
@@ -150,29 +214,6 @@ def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
         report(f"old files quarantined; to list them, run clusterctl fs discarded {kept}")
     done()
     return started
-
-
-def _tree(backup: Backup) -> StateImage:
-    """Return the tree as it was, without outdated locks and tokens. Raises Failed if the files do not form a tree."""
-    entries: dict[str, Entry] = {}
-    for path, file in backup.files.items():
-        if not any(f"{path}/".startswith(f"{outdated}/") for outdated in _OUTDATED):
-            entries[path] = make_entry(
-                path,
-                DIRECTORY if file.directory else FILE,
-                file.data,
-                revision=file.revision,
-                created=file.inode,
-                mtime=file.mtime,
-                writer=file.writer,
-            )
-    try:
-        Tree(backup.revision, entries.values())
-        limits = Limits(**backup.limits)
-        limits.check()
-    except (BadArgument, ValueError, TypeError) as error:
-        raise Failed(f"the backup is damaged: {error}", "nothing was changed; use another backup") from None
-    return StateImage(1, backup.revision, limits, entries)
 
 
 def write_store(place: NodePaths, image: StateImage, me: NodeId) -> None:

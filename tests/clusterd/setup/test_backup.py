@@ -19,7 +19,7 @@ from cfs.log.disk_requests import StoreHealth
 from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.mount.mirror import File
-from clusterd.setup.backup import archive, encryption, new_host
+from clusterd.setup.backup import archive, encryption, new_host, restored_tree
 from clusterd.setup.backup.archive import Backup
 from clusterd.setup.names import LinkAddress
 from clusterd.state.node_paths import NodePaths
@@ -253,7 +253,7 @@ def test_the_host_takes_the_place_of_an_old_node(backup: Backup) -> None:
 
 def test_the_new_store_is_intact(backup: Backup, tmp_path: Path) -> None:
     """The store has all files except old locks, and can be opened like any other."""
-    image = new_host._tree(backup)
+    image = restored_tree.build_tree(backup)
     new_host.write_store(NodePaths(tmp_path / "corosync.conf", tmp_path), image, 2)
     generation, _, found = open_store(tmp_path / "store")
     assert generation is not None
@@ -262,4 +262,4 @@ def test_the_new_store_is_intact(backup: Backup, tmp_path: Path) -> None:
     assert found.state.entries.keys() == backup.files.keys() - {"priv/lock", "priv/lock/old"}
     assert found.state.revision == backup.revision
     with pytest.raises(Failed, match="the backup is damaged"):
-        new_host._tree(replace(backup, files={"no/parent": file("no/parent", 1, b"")}))
+        restored_tree.build_tree(replace(backup, files={"no/parent": file("no/parent", 1, b"")}))

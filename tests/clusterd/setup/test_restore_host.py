@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import shutil
+import socket
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +17,7 @@ from cfs.log.disk_requests import StoreImage
 from clusterd.client import Conflict, Failed
 from clusterd.config import authkey
 from clusterd.host import interfaces, resolver
+from clusterd.mount.mirror import File
 from clusterd.setup import addresses, create
 from clusterd.setup.backup import new_host
 from clusterd.setup.backup.archive import Backup
@@ -22,6 +26,8 @@ from clusterd.setup.processes import service
 from clusterd.setup.undo import guard
 from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
+from quorum.device.credentials import FORMER_PATH, PATH
+from tests.clusterd.cli.cluster.test_qdevice import credentials
 from tests.clusterd.setup.test_backup import CONFIG, LIMITS, file
 
 BACKUP = Backup("prod", "one", 1234.5, 9, LIMITS, CONFIG, {"a": file("a", 9, b"1")})
@@ -68,6 +74,12 @@ class Host:
     def guard(self, clean_up: Callable[[], object]) -> Callable[[], None]:
         self.clean_up = clean_up
         return lambda: setattr(self, "clean_up", None)
+
+
+def with_files(*files: File) -> Backup:
+    """Return a backup of these files, each with an inode of its own."""
+    numbered = (replace(one, inode=number, revision=number) for number, one in enumerate(files, 1))
+    return replace(BACKUP, files={one.path: one for one in numbered}, revision=len(files))
 
 
 def raising(error: BaseException) -> Callable[..., None]:
@@ -136,15 +148,64 @@ def test_old_tokens_and_locks_are_not_restored(host: Host) -> None:
     assert host.store().state.entries.keys() == {"priv", "priv/locksmith"}
 
 
+def test_the_copy_has_no_key_of_the_original(host: Host) -> None:
+    """Of the credentials for the arbiter, it keeps only the certificate, which is useless without a token."""
+    original = credentials()
+    keys = ["pve-root-ca.pem", "priv/pve-root-ca.key", "priv/authkey.key", "nodes/two/pve-ssl.key", "corosync.conf"]
+    files = [*(file(path, 1) for path in ("priv", "nodes", "nodes/two")), file(PATH, 2, original.encode())]
+    host.restore(with_files(*files, *(file(path, 2, b"k") for path in keys)))
+    restored = {path: bytes(entry.data) for path, entry in host.store().state.entries.items() if entry.data}
+    assert restored == {FORMER_PATH: original.certificate}
+
+
+def test_the_guests_of_all_nodes_are_held(host: Host) -> None:
+    files = [file(path, 1) for path in ("nodes", "nodes/one", "nodes/one/lxc", "nodes/two", "nodes/two/qemu-server")]
+    files += [file("nodes/one/lxc/101.conf", 2, b""), file("nodes/two/qemu-server/100.conf", 3, b"onboot: 1\n")]
+    host.restore(with_files(*files))
+    assert {path for path in host.store().state.entries if "held/" in path} == {"ha/held/100", "ha/held/101"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "nodes", "options"),
+    [
+        ("", {b"1" * 32}, ""),
+        ("port: 7\nalgorithm: lms\ntie_breaker: 2\n", {b"1" * 32}, " --port 7 --algorithm lms"),
+        ("tie_breaker: highest\n", set(), " --corosync --tie-breaker highest"),
+    ],
+)
+def test_the_command_for_the_arbiter_has_its_old_options(keys: str, nodes: set[bytes], options: str) -> None:
+    config = f"quorum {{\ndevice {{\nnet {{\nhost: pi\n{keys}}}\n}}\n}}\n".encode()
+    key = file(PATH, 2, replace(credentials(), nodes=frozenset(nodes)).encode())
+    found = new_host.old_arbiter(replace(BACKUP, config=config, files={PATH: key}))
+    assert found is not None and found.command == f"clusterctl qdevice setup pi{options}"
+
+
+def test_the_check_finds_a_busy_port_and_a_full_disk(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A dry run makes this check, too."""
+    host.daemon = None
+    set_addresses(monkeypatch, "127.0.0.1")
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
+        other.bind(("127.0.0.1", 0))
+        backup = replace(BACKUP, config=CONFIG.replace(b"5500", b"%d" % other.getsockname()[1]))
+        planned = new_host.plan_host(backup, "one", {1: LinkAddress("127.0.0.1")})
+        with pytest.raises(Conflict, match="another program is using UDP port"):
+            new_host.check_restore(host.place, backup, planned)
+    new_host.check_restore(host.place, backup, planned)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 20))
+    with pytest.raises(Failed, match="has 1 MiB free"):
+        new_host.check_restore(host.place, backup, planned)
+
+
 @pytest.mark.parametrize(
     "backup",
     [
         replace(BACKUP, config=CONFIG.replace(b"version: 2", b"version: 9")),
         replace(BACKUP, files={"no/parent": file("no/parent", 1, b"")}),
+        replace(BACKUP, files={name: file(name, 1, b"") for name in "ab"}),
         replace(BACKUP, limits={**LIMITS, "depth": 0}),
         replace(BACKUP, limits={**LIMITS, "unknown": 1}),
     ],
-    ids=["setting", "tree", "limit", "unknown limit"],
+    ids=["setting", "tree", "inode", "limit", "unknown limit"],
 )
 def test_an_unusable_backup_is_refused_before_the_daemon_stops(
     host: Host, backup: Backup, monkeypatch: pytest.MonkeyPatch

@@ -13,6 +13,7 @@ import pytest
 
 from clusterd.client import ClientError
 from quorum.device.credentials import PATH, DeviceCredentials
+from tests.harness.compat_hosts import start_listeners
 from tests.harness.corosync_peers import start_arbiter, stop_program
 from tests.harness.hosts import NamespaceHost
 from tests.harness.join_site import JoinSite, client_of, make_site
@@ -159,4 +160,56 @@ def test_a_failed_setup_changes_nothing(site: ArbiterSite) -> None:
     assert refused.returncode == 4
     site.two.power_on()
     wait_until(lambda: writable(site.one))
+    assert "Done." in site.one.ctl("qdevice", "setup", site.pi.address(), "--token-file", "-", stdin=token).stdout
+
+
+def test_a_restored_copy_takes_the_arbiter_only_when_told_to(site: ArbiterSite, tmp_path: Path) -> None:
+    """A drill leaves the original alone, even with a token. After the original's end, the printed commands work."""
+    site.set_up()
+    backup, copy, setup = str(tmp_path / "backup"), site.three, ("qdevice", "setup", site.pi.address())
+    site.one.ctl("backup", backup, "--passphrase-file", "-", stdin="three words here")
+    restored = copy.ctl("restore", backup, "--passphrase-file", "-", "--as", "hp1", "--yes", stdin="three words here")
+    assert copy.ctl(*setup, check=False).returncode == 2
+    assert "clusterd-qnetd invite" in restored.stdout and f"clusterctl {' '.join(setup)}\n" in restored.stdout
+    token, since = site.invite(), site.status()["qdevice"]["since"]
+    for option in (["--dry-run"], []):
+        assert "is still running" in copy.ctl(*setup, "--token-file", "-", *option, stdin=token, check=False).stderr
+    assert (site.status()["qdevice"]["state"], site.status()["qdevice"]["since"]) == ("connected", since)
+    for host in (site.one, site.two):
+        host.power_off()
+    wait_until(lambda: not copy.ctl(*setup, "--token-file", "-", "--dry-run", stdin=token, check=False).returncode, 60)
+    done = copy.ctl(*setup, "--token-file", "-", stdin=token).stdout
+    assert "Done." in done and "!!" not in done
+    (cluster,) = json.loads(site.pi.run_line("clusterd-qnetd status --json").stdout)["clusters"]
+    assert [(node["address"], node["vote"]) for node in cluster["nodes"]] == [(copy.address(), True)]
+    assert site.pi.run_line("ls /var/lib/clusterd-qnetd/records").stdout.split() == ["disk.probe", "prod"]
+
+
+@pytest.mark.needs("corosync-quorumtool")
+def test_every_way_to_change_votes_works_beside_an_arbiter(site: ArbiterSite) -> None:
+    """Each of them lets the device stand by first."""
+    site.set_up()
+    site.one.ctl("set-votes", "hp1", "2", "--dry-run")
+    start_listeners(site.one)
+    site.one.run("corosync-quorumtool", "-v", "2", "-n", "1")
+    assert ([node["votes"] for node in site.status()["nodes"]], site.votes) == ([2, 1], (0, 2))
+    site.two.ctl("set-votes", "hp1", "1")
+    assert site.votes == (1, 2)
+
+
+@pytest.mark.parametrize("signal", ["INT", "KILL"])
+def test_an_interrupted_setup_leaves_both_sides_as_they_were(site: ArbiterSite, signal: str) -> None:
+    """hp2 lets the check through, but never gets a vote, because its daemon cannot connect afterwards."""
+    token, stored = site.invite(), "cd /var/lib/clusterd-qnetd; find clusters records -type f; cksum tokens"
+    before = site.pi.run_line(stored).stdout
+    setup = f"clusterctl qdevice setup {site.pi.address()} --token-file /run/token"
+    site.one.run_line(f"mkfifo /run/token; env --default-signal {setup} >/run/out 2>&1 & echo $! >/run/pid")
+    wait_until(lambda: "can be reached" in site.one.run_line("cat /run/out").stdout, timeout=30)
+    site.two.run_line(f"ip route add prohibit {site.pi.address()}/32")
+    site.one.run_line(f"echo {token} >/run/token")
+    wait_until(lambda: (site.status()["qdevice"] or {}).get("state") == "connected", timeout=30)
+    site.one.run_line(f"kill -{signal} $(cat /run/pid)")
+    wait_until(lambda: site.one.ctl("fs", "stat", PATH, check=False).returncode == 7, timeout=60)
+    assert (site.status()["qdevice"], site.pi.run_line(stored).stdout) == (None, before)
+    site.two.run_line(f"ip route del prohibit {site.pi.address()}/32")
     assert "Done." in site.one.ctl("qdevice", "setup", site.pi.address(), "--token-file", "-", stdin=token).stdout

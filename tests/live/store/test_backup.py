@@ -51,8 +51,11 @@ def test_a_lost_cluster_is_restored_on_a_new_host(three: list[NamespaceHost], tm
     new.ctl(*restore, "--as", "one", stdin="three words here")
     assert member_names(new) == ["one"]
     now = new.run_line("cd /etc/pve && find nodes priv storage.cfg -type f | sort | xargs sha256sum").stdout
-    renewed = {"nodes/one/pve-ssl.pem", "nodes/one/pve-ssl.key", "priv/pve-root-ca.key"}  # `two` had the old ones
+    renewed = {"nodes/one/pve-ssl.pem", "nodes/one/pve-ssl.key", "priv/pve-root-ca.key"}
+    renewed |= {"nodes/two/pve-ssl.pem", "nodes/two/pve-ssl.key"}
     assert {line.split()[1] for line in {*files.splitlines()} ^ {*now.splitlines()}} <= renewed
+    assert new.run_line("ls /etc/pve/ha/held").stdout == "100\n"
+    assert "name: two" not in new.run_line("cat /etc/pve/corosync.conf").stdout
     assert "restored on one from a backup" in new.run_line("clusterctl log").stdout
 
     two.restart()

@@ -1,0 +1,87 @@
+"""Builds the tree of a restored cluster: the backup's files, without the authority of the original.
+
+The original may still be running. So the copy gets none of its keys, and its guests are held.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from cfs.limits import Limits
+from cfs.tree.digest import make_entry
+from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
+from cfs.tree.guests import parse_guest_path
+from cfs.tree.tree import Tree
+from clusterd.admission import rate_limit, tokens
+from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.client import Failed
+from clusterd.config import held_guests
+from clusterd.handlers import certificate_paths
+from clusterd.setup.backup.archive import Backup
+from quorum.device import credentials
+from quorum.device.credentials import DeviceCredentials
+from transport.errors import BadArgument
+
+_OUTDATED = ("priv/lock", "priv/lease", tokens.FOLDER, rate_limit.OLD_FAILURES_PATH, JOINING_FOLDER, LEAVING_FOLDER)
+"""Locks, tokens and records of nodes that were joining or leaving. They concern processes that no longer exist."""
+_PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
+
+
+def is_key(path: str) -> bool:
+    """Return True for the keys with which the arbiter, browsers and Proxmox VE recognize a cluster or a node."""
+    node = path.split("/")[1] if path.startswith("nodes/") else ""
+    own = certificate_paths.certificate_path(node), certificate_paths.key_path(node)
+    return path in (
+        *own,
+        certificate_paths.AUTHORITY,
+        certificate_paths.AUTHORITY_KEY,
+        credentials.PATH,
+        *_PROXMOX_TICKET_KEYS,
+    )
+
+
+def find_guests(paths: Iterable[str]) -> list[int]:
+    """Return the numbers of the guests whose files are among these paths."""
+    return sorted({guest.number for path in paths if (guest := parse_guest_path(path))})
+
+
+def arbiter_credentials(backup: Backup) -> DeviceCredentials | None:
+    """Return the original's credentials for its arbiter, or None if they are missing or damaged."""
+    with suppress(KeyError, ValueError):
+        return DeviceCredentials.decode(backup.files[credentials.PATH].data)
+    return None
+
+
+def build_tree(backup: Backup) -> StateImage:
+    """Return the tree. Raises Failed if the backup's files do not form one."""
+    entries: dict[str, Entry] = {}
+    left_out = (*_OUTDATED, certificate_paths.RENAMING, certificate_paths.CONFIGURATION)
+    for path, file in backup.files.items():
+        if not is_key(path) and not any(f"{path}/".startswith(f"{one}/") for one in left_out):
+            kind = DIRECTORY if file.directory else FILE
+            entries[path] = make_entry(
+                path, kind, file.data, revision=file.revision, created=file.inode, mtime=file.mtime, writer=file.writer
+            )
+    added: dict[str, bytes | None] = {}
+    if guests := find_guests(entries):
+        added |= dict.fromkeys({"ha", held_guests.FOLDER} - entries.keys())
+        added |= dict.fromkeys(map(held_guests.hold_path, guests), held_guests.TEXT)
+    if original := arbiter_credentials(backup):
+        added[credentials.FORMER_PATH] = original.certificate
+    revision, mtime = backup.revision, int(backup.time * 1e9)
+    try:
+        for path, data in sorted(added.items()):
+            revision += 1
+            kind = DIRECTORY if data is None else FILE
+            entries[path] = make_entry(
+                path, kind, data or b"", revision=revision, created=revision, mtime=mtime, writer=0
+            )
+        Tree(revision, entries.values())
+        if len({entry.created for entry in entries.values()}) < len(entries):
+            raise ValueError("two files have the same inode")
+        limits = Limits(**backup.limits)
+        limits.check()
+    except (BadArgument, ValueError, TypeError) as error:
+        raise Failed(f"the backup is damaged: {error}", "nothing was changed; use another backup") from None
+    return StateImage(1, revision, limits, entries)
