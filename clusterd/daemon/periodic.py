@@ -12,6 +12,7 @@ import contextlib
 import os
 import re
 import subprocess
+import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -19,11 +20,11 @@ from pathlib import Path
 from clusterd.admission.admission import CHECK_INTERVAL, Admission
 from clusterd.admission.device_votes import DeviceVotes
 from clusterd.config.schema import ClusterConfig
-from clusterd.control.codes import EXIT_STATUS
+from clusterd.control.codes import DEFAULT_SOCKET, EXIT_STATUS
 from clusterd.control.responses.status import Problem
 from clusterd.handlers.certificate_paths import AUTHORITY
-from clusterd.handlers.problems import certificate_problem, disk_problem
-from clusterd.host import kernel
+from clusterd.handlers.problems import backup_problem, certificate_problem, disk_problem
+from clusterd.host import daily_backup, kernel
 from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.realtime import start_children_normally
 from clusterd.setup.processes.program import module_command, module_environment
@@ -122,6 +123,8 @@ class PeriodicTasks:
         await self._device_votes.check()
         if self._unsettled.pending:
             await self._resolve_join()
+        if self._socket == DEFAULT_SOCKET:  # the timer backs up only the host's own daemon
+            await self._check_backup()
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
             await self._check_disk()
@@ -157,6 +160,12 @@ class PeriodicTasks:
             found = await self._loop.run_in_executor(None, os.statvfs, self._state)
             me, free = self._config().me, found.f_bavail * found.f_frsize
             self._report("disk space", disk_problem(me, self._config().name_of(me), free, str(self._state)))
+
+    async def _check_backup(self) -> None:
+        """Report if the daily backup has failed or is overdue."""
+        with contextlib.suppress(OSError):
+            last, me = await self._loop.run_in_executor(None, daily_backup.read_last_run), self._config().me
+            self._report("backup", backup_problem(me, self._config().name_of(me), last, time.time()))
 
     async def _renew(self) -> None:
         """Run `clusterctl updatecerts`, which logs what it creates."""

@@ -18,6 +18,7 @@ from clusterd.control import frames
 from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.responses.status import Problem, Status
 from clusterd.handlers.wording import join_names
+from clusterd.host.daily_backup import MAX_AGE, LastRun
 from transport.link.reasons import PathCode
 
 if TYPE_CHECKING:
@@ -413,6 +414,17 @@ def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
 def firewall_problem(node: int, name: str, reason: str) -> Problem:
     text = f"the firewall of {name} may block the cluster: {reason}"
     return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor", code="firewall_not_adapted")
+
+
+def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Problem | None:
+    """Return a problem if a node's daily backup has failed or is overdue. now: Unix time."""
+    fix = f"On {name}: journalctl -u clusterd-backup; remove the cause, then systemctl start clusterd-backup"
+    if last is not None and last.failed:
+        return error("backup", node, f"the last backup on {name} failed", fix, code="backup_failed", since=last.time)
+    if last is not None and now > last.time + MAX_AGE:
+        text, fix = f"{name} has made no backup for over two days", f"On {name}: systemctl start clusterd-backup"
+        return warning("backup", node, text, fix, code="backup_overdue", since=last.time + MAX_AGE)
+    return None
 
 
 def disk_problem(node: int, name: str, free: int, directory: str) -> Problem | None:

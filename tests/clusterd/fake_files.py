@@ -167,7 +167,13 @@ class FakeFiles:
         kinds = {"dir": DIRECTORY, "file": FILE}
         entries = [
             make_entry(
-                path, kinds[entry["type"]], entry["data"], revision=entry["revision"], created=1, mtime=1, writer=1
+                path,
+                kinds[entry["type"]],
+                entry["data"],
+                revision=entry["revision"],
+                created=entry["revision"],
+                mtime=1,
+                writer=1,
             )
             for path, entry in self.tree.items()
         ]

@@ -26,7 +26,7 @@ _INSTEAD = "clusterctl backup BACKUP --passphrase-file"
 
 
 def backup(context: CommandContext) -> int:
-    from clusterd.setup.backup import archive, encryption
+    from clusterd.setup.backup import archive, encryption, saving
 
     target = Path(context["FILE"])
     if context["keep"] is not None:
@@ -41,30 +41,30 @@ def backup(context: CommandContext) -> int:
         passphrase = "" if keys else _passphrase(context)
         warnings = _find_missing_writes(client)
         content = archive.read_cluster(client, time.time())
-    data = encryption.encrypt(archive.pack(content), keys, passphrase)
     for warning in warnings:
         print_error(warning)
     if context["FILE"] == "-":
-        context.write(data)
+        context.write(encryption.encrypt(archive.pack(content), keys, passphrase))
         return 0
     if folder is not None:
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(content.time))
         target = folder / f"{content.cluster}-{stamp}.age"
     _check_new(target, None)
-    _write(target, data)
-    removed = _delete_old(target, content.cluster, context["keep"]) if folder and context["keep"] else []
+    size = saving.save_backup(target, content, keys, passphrase)
+    keep = 0 if warnings else context["keep"]  # a backup that may lack changes displaces no other one
+    removed = _delete_old(target, content.cluster, keep) if keep else []
     answer: dict[str, Any] = {
         "file": str(target),
         "cluster": content.cluster,
         "revision": content.revision,
         "files": len(content.files),
-        "size": len(data),
+        "size": size,
         "keys": len(keys),
         "removed": removed,
         "warnings": warnings,
     }
     lock = f"for {len(keys)} public key{'s' * (len(keys) != 1)}" if keys else "with the passphrase"
-    text = f"cluster {content.cluster} at revision {content.revision}, {len(data)} bytes, encrypted {lock}"
+    text = f"cluster {content.cluster} at revision {content.revision}, {size} bytes, encrypted {lock}, checked"
     context.print_answer(answer, lambda: f"{printable(str(target))}: {text}")
     return 0
 
@@ -111,17 +111,6 @@ def _find_missing_writes(client: Client) -> list[str]:
     except NoQuorum as error:
         return [f"the backup may lack the latest changes: {error.message}"]
     return []
-
-
-def _write(target: Path, data: bytes) -> None:
-    """Write the file atomically, with mode 0600. Raises OSError."""
-    from transport.io.files import write_durably
-
-    try:
-        write_durably(target, data)
-    except OSError:
-        target.with_name(f"{target.name}.new").unlink(missing_ok=True)
-        raise
 
 
 def _delete_old(made: Path, cluster: str, keep: int) -> list[str]:

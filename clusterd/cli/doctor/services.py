@@ -5,14 +5,12 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
+from clusterd.cli.doctor.finding import Finding, ok, reported, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host import proxmox, sockets
+from clusterd.host import daily_backup, proxmox, sockets
 
-_BACKUPS = Path("/var/backups/clusterd")
-_OLD_BACKUP = 2.0  # days
 _ONLY_HOST = "only checked for the host's own daemon"
 _NO_JOINS = "hosts cannot join through this node"
 
@@ -79,27 +77,24 @@ def programs(facts: NodeFacts) -> Finding:
 
 def backup(facts: NodeFacts) -> Finding:
     """Check that the daily backup works, if it is enabled."""
-    from clusterd.setup.processes.service import has_systemd, systemctl
+    from clusterd.handlers.problems import backup_problem
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)
-    if not has_systemd() or systemctl("is-enabled", "--quiet", "clusterd-backup.timer").returncode:
+    assert facts.status is not None
+    if (last := daily_backup.read_last_run()) is None:
         return skipped("the daily backup is not enabled")
-    result = systemctl("show", "--property=Result", "--value", "clusterd-backup.service").stdout.strip()
-    if result != "success":
-        return problem("the last backup failed", "journalctl -u clusterd-backup")
+    if found := backup_problem(facts.status["node"]["id"], facts.status["node"]["name"], last, time.time()):
+        return reported(found)
     try:
-        times = [path.stat().st_mtime for path in _BACKUPS.iterdir() if path.suffix == ".age"]
+        times = [path.stat().st_mtime for path in daily_backup.FOLDER.iterdir() if path.suffix == ".age"]
     except FileNotFoundError:
         times = []
     except PermissionError:
         return skipped("only root can see the backups")
     if not times:
-        return warning(f"there is no backup in {_BACKUPS} yet", "systemctl start clusterd-backup")
-    days = (time.time() - max(times)) / 86400
-    if days > _OLD_BACKUP:
-        return warning(f"the last backup is {days:.0f} days old", "systemctl start clusterd-backup")
-    return ok(f"the last one is {days * 24:.0f} hours old")
+        return warning(f"there is no backup in {daily_backup.FOLDER} yet", "systemctl start clusterd-backup")
+    return ok(f"the last one is {(time.time() - max(times)) / 3600:.0f} hours old")
 
 
 def _reason_to_skip(facts: NodeFacts) -> str:

@@ -5,7 +5,7 @@ pyrage is imported only here, when a backup is made or read.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +44,19 @@ def encrypt(data: bytes, keys: Sequence[Any], passphrase: str) -> bytes:
     import pyrage
 
     return bytes(pyrage.encrypt(data, list(keys)) if keys else pyrage.passphrase.encrypt(data, passphrase))
+
+
+def encrypt_for_check(data: bytes, keys: Sequence[Any], passphrase: str) -> tuple[bytes, Callable[[bytes], bytes]]:
+    """Return the same as `encrypt`, and a function that decrypts it and raises Denied or Failed.
+
+    The private keys are not on this host. So the data is also encrypted for a new key, which only that function has.
+    """
+    import pyrage
+
+    if not keys:
+        return encrypt(data, keys, passphrase), lambda stored: decrypt_with_passphrase(stored, passphrase)
+    own = pyrage.x25519.Identity.generate()
+    return encrypt(data, [*keys, own.to_public()], ""), lambda stored: _decrypt(stored, [own], "the key does not fit")
 
 
 def needs_passphrase(data: bytes) -> bool:
@@ -88,10 +101,16 @@ def decrypt_with_key(data: bytes, file: str) -> bytes:
         keys = []
     if not keys:
         raise UsageError(f"{file}: not a private key", "use an SSH key without a passphrase, or a file of age-keygen")
+    return _decrypt(data, keys, f"the backup was not encrypted for the key in {file}")
+
+
+def _decrypt(data: bytes, keys: list[Any], wrong: str) -> bytes:
+    import pyrage
+
     try:
         return bytes(pyrage.decrypt(data, keys))
     except pyrage.DecryptError as error:
-        raise _explain(error, f"the backup was not encrypted for the key in {file}") from None
+        raise _explain(error, wrong) from None
 
 
 def _explain(error: Exception, wrong: str) -> Denied | Failed:

@@ -375,7 +375,7 @@ def check_administration(host: NamespaceHost) -> None:
 
 
 def check_backup(host: NamespaceHost) -> None:
-    """Check that the daily backup works with the rights of its unit, and that `doctor` reports a failed one."""
+    """Check that the daily backup works with the rights of its unit, and that `status` reports a failed one."""
 
     def finding() -> str:
         checks = json.loads(host.run(CTL, "doctor", "--json", check=False).stdout)["checks"]
@@ -384,11 +384,12 @@ def check_backup(host: NamespaceHost) -> None:
     assert finding() == "skipped: the daily backup is not enabled"
     host.run("systemctl", "enable", "--now", "clusterd-backup.timer")
     assert host.run("systemctl", "start", "clusterd-backup", check=False).returncode != 0
-    assert finding() == "the last backup failed"
+    assert finding() == "the last backup on hp2 failed"
+    wait_until(lambda: "the last backup on hp2 failed" in host.run(CTL, "status").stdout)
     key = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
     host.run("tee", "/etc/clusterd/backup-keys", stdin=key)
     host.run("systemctl", "start", "clusterd-backup")
-    assert finding() == "the last one is 0 hours old"
+    wait_until(lambda: finding() == "the last one is 0 hours old")
     assert host.run("find", "/var/backups/clusterd", "-type", "f", "-printf", "%u %m\n").stdout == "root 600\n"
     host.run("rm", "-r", "/var/backups/clusterd", "/etc/clusterd/backup-keys")
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from clusterd.cli.cluster import backup as command
+from clusterd.setup.backup import archive, encryption, saving
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.setup.test_backup import PRIVATE, PUBLIC
@@ -57,6 +58,43 @@ def test_backups_of_other_clusters_stay(present: Ctl, node: ServedNode, tmp_path
     made = present("backup", str(tmp_path), "--keep", "1", "--key", PUBLIC, "--json").json
     assert made["removed"] == [later]
     assert sorted(path.name for path in tmp_path.glob("*.age")) == sorted([*others, Path(made["file"]).name])
+
+
+@pytest.mark.parametrize(
+    ("module", "name"), [(saving, "_read_from_disk"), (encryption, "encrypt"), (archive, "pack")], ids=lambda _: ""
+)
+def test_a_bad_backup_displaces_no_good_one(
+    present: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, module: object, name: str
+) -> None:
+    """The damage happens on the disk, during the encryption, or before it."""
+    folder, real = tmp_path / "backups", getattr(module, name)
+    folder.mkdir()
+    (folder / "lab-20200101T000000Z.age").touch()
+    monkeypatch.setattr(module, name, lambda *arguments: real(*arguments)[:1000])
+    run = present("backup", str(folder), "--keep", "1", "--key", PUBLIC)
+    assert run.status == 1 and "the new backup is unusable" in run.err
+    assert [path.name for path in folder.iterdir()] == ["lab-20200101T000000Z.age"]
+
+
+def test_a_backup_without_quorum_displaces_no_other(present: Ctl, node: ServedNode, tmp_path: Path) -> None:
+    (tmp_path / "lab-20200101T000000Z.age").touch()
+    node.backend.quorate = False
+    assert present("backup", str(tmp_path), "--keep", "1", "--key", PUBLIC, "--json").json["removed"] == []
+
+
+def test_restored_files_bring_no_running_guest_and_no_key_for_the_arbiter(present: Ctl, tmp_path: Path) -> None:
+    """The files may go into another cluster than the one that runs the guest. A guest that exists is not held."""
+    present("fs", "mkdir", "-p", "nodes/n1/qemu-server")
+    lost = ("nodes/n1/qemu-server/100.conf", "priv/qdevice.pem")
+    for path in (*lost, "nodes/n1/qemu-server/101.conf"):
+        present("fs", "put", path, stdin=b"onboot: 1")
+    present("backup", str(tmp_path / "backup"), "--key", PUBLIC)
+    for path in lost:
+        present("fs", "rm", path)
+    run = present("restore", str(tmp_path / "backup"), "--identity", str(tmp_path / "key"), "--yes")
+    assert run.status == 0 and "hold     guests 100: " in run.out
+    paths = (*lost, "ha/held/100", "ha/held/101")
+    assert [present("fs", "stat", path).status == 0 for path in paths] == [True, False, True, False]
 
 
 def test_a_backup_is_always_encrypted(present: Ctl, tmp_path: Path) -> None:
