@@ -27,6 +27,9 @@ from cfs.tree.state import TreeState
 FOLDER = "discarded"
 _DESCRIPTION = "description.json"
 
+PLANNED = "-planned"
+"""The end of the id of data that was given up on purpose. Version 0.3 could not read a description with a new field."""
+
 
 @dataclass(frozen=True, slots=True)
 class DiscardedItem:
@@ -48,6 +51,11 @@ class DiscardedItem:
     epoch: str
     entries: int
     file: str
+
+    @property
+    def planned(self) -> bool:
+        """True if an operator gave the data up, for example by joining a cluster."""
+        return self.id.endswith(PLANNED)
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> DiscardedItem:

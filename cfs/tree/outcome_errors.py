@@ -61,7 +61,8 @@ def outcome_error(operation: Operation, result: Result) -> Refused | OutcomeUnkn
         case Code.EXISTS:
             return Exists(f"{operation.to or path}: already exists")
         case Code.NOT_EMPTY if operation.kind is Kind.DELETE and not operation.flags:  # not a step of a move
-            return NotEmpty(f"{path}: directory not empty; run `clusterctl fs rm -r` to remove it and its contents")
+            command = f"clusterctl fs rm -r {shlex.quote(path)}"
+            return NotEmpty(f"{path}: directory not empty; run `{command}` to remove it and its contents")
         case Code.NOT_EMPTY:
             return NotEmpty(f"{paths}: directory not empty")
         case Code.IS_DIRECTORY:

@@ -11,9 +11,7 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.output import write
-from clusterd.client import ClientError, NoDaemon, UsageError
-from clusterd.client.errors import RUNNING
-from clusterd.config.defaults import CONFIG_FILE
+from clusterd.client import NoDaemon, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 
 if TYPE_CHECKING:
@@ -80,31 +78,6 @@ class CommandContext:
         if state == "paused":
             raise NoDaemon(f"node {ident} of lab {lab.name!r} is paused", lab.command(f"resume {ident}"), ident)
         return lab.socket(ident)
-
-    def hint_for(self, error: ClientError) -> str:
-        """Return the error's hint.
-
-        If the host's own daemon does not answer, the hint also suggests how to start it, join a cluster or use a lab.
-        """
-        if type(error) is not NoDaemon:  # the arbiter, for example, has an error of its own
-            return error.hint
-        if "CLUSTERD_SOCKET" in os.environ or any(self.options[name] for name in ("socket", "node")):
-            return error.hint
-        from clusterd.lab import layout
-
-        hint = error.hint
-        if hint.startswith(RUNNING):  # the socket does not exist: no daemon has been started since boot
-            more, standalone = hint.removeprefix(RUNNING), is_missing(CONFIG_FILE)
-            hint = "run `clusterctl start`"
-            if standalone:
-                from clusterd.setup.migration import programs
-
-                hint = "this host is not in a cluster: run `clusterctl create` or `clusterctl add`"
-                if programs.is_running(programs.COROSYNC):
-                    hint += ", or `clusterctl import` to move a cluster from corosync"
-            hint += f".{more}" if more else ""
-        lab = "to use the lab, add --node 1" if self.lab_name in layout.lab_names() else ""
-        return "; ".join(filter(None, (hint, lab)))
 
     def client(self) -> Client:
         """Return a client for the daemon.

@@ -91,7 +91,10 @@ def _run_parsed(parsed: Parsed) -> int:
         if error.code in _UNCHANGED and changes.made != before:
             hint = "earlier steps of this command have made changes: check the result before running it again"
             raise OutcomeUnknown(error.message, hint, error.node) from error
-        error.hint = context.hint_for(error)
+        from clusterd.cli.hints import adapt_commands, hint_for
+
+        error.hint = adapt_commands(context, hint_for(context, error))
+        error.message = adapt_commands(context, error.message)
         raise
     except BrokenPipeError:
         raise

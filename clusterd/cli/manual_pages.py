@@ -173,6 +173,7 @@ def clusterd_qnetd() -> Page:
     page.heading("COMMANDS")
     for command in commands.values():
         usage = " ".join(command.format_usage().split())
+        # fixed format
         page.entry(usage.removeprefix("usage: clusterd-qnetd ").replace("[-h] ", ""), command.description or "")
         options = [one for one in command._actions if one.dest != "help"]
         page.nested_entries((_option(one), one.help or "") for one in options)

@@ -48,7 +48,7 @@ def status(answer: Status) -> RenderableType:
         mode = [("Mode", Text("local mode: this node does not use the network or other nodes", BAD))]
     return Group(
         *_summary(answer),
-        _section("Cluster information"),
+        Text("Cluster information", "bold"),
         facts(
             ("Name", cluster["name"]),
             ("Config Version", cluster["config_version"]),
@@ -373,7 +373,7 @@ def failures(rows: Iterable[tuple[str, int, int, bool, bool, str]]) -> Table:
 
 
 def _section(title: str) -> Text:
-    return Text(f"\n{title}" if title != "Cluster information" else title, "bold")
+    return Text(f"\n{title}", "bold")
 
 
 def facts(*rows: tuple[str, object]) -> Table:

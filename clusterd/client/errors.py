@@ -9,9 +9,6 @@ from typing import Any
 
 from clusterd.control.codes import EXIT_STATUS
 
-RUNNING = "is clusterd running?"
-"""The hint if the daemon's socket does not exist."""
-
 
 class ChangeCounter:
     """Counts the lasting changes that all clients of this process have made, so that a command knows about them."""
@@ -117,9 +114,17 @@ class ConfigRefused(ClientError):
 
 
 class NoDaemon(ClientError):
-    """A call that no daemon answered. Nothing was changed."""
+    """A call that no daemon answered. Nothing was changed.
+
+    reason: not_started if the socket does not exist, exited if nothing listens on it, silent if a process does but
+            did not answer in time; otherwise "".
+    """
 
     code = "NO_DAEMON"
+
+    @property
+    def reason(self) -> str:
+        return str(self.details.get("reason", ""))
 
 
 class NoQuorum(ClientError):

@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from clusterd.client.errors import (
-    RUNNING,
     ClientError,
     Denied,
     Failed,
@@ -19,7 +18,7 @@ from clusterd.client.errors import (
     from_wire,
 )
 from clusterd.control import frames
-from clusterd.control.codes import MAX_MESSAGES, PROTOCOL
+from clusterd.control.codes import MAX_MESSAGES, PROTOCOL, USUAL_HINTS
 
 DEFAULT_TIMEOUT = 5.0
 WRITE_TIMEOUT = 10.0
@@ -223,19 +222,15 @@ def event_of(message: Mapping[str, Any], node: int) -> Mapping[str, Any]:
     return event
 
 
-BUSY = "nothing was changed; the daemon may be hung or very busy"
-"""The hint if a process has the socket open but does not answer."""
-
-
 def connection_error(path: str, error: OSError, seconds: float | None = None) -> ClientError:
     """Return the ClientError for a connection that failed.
 
     seconds: how long the client has waited, if known.
     """
     if isinstance(error, FileNotFoundError):
-        return NoDaemon(f"no daemon is listening on {path}", RUNNING)
+        return NoDaemon(f"no daemon is listening on {path}", USUAL_HINTS["not_started"], reason="not_started")
     if isinstance(error, ConnectionRefusedError):
-        return NoDaemon(f"no daemon is listening on {path}", "clusterd has exited: start it again")
+        return NoDaemon(f"no daemon is listening on {path}", USUAL_HINTS["exited"], reason="exited")
     if isinstance(error, PermissionError):
         return Denied(f"{path}: {error.strerror}", "this user may not access the socket's directory")
     if isinstance(error, (TimeoutError, BlockingIOError)):
@@ -245,4 +240,5 @@ def connection_error(path: str, error: OSError, seconds: float | None = None) ->
 
 def no_answer(path: str, seconds: float | None, operation: str = "") -> NoDaemon:
     span = f" within {seconds:g} s" if seconds is not None else ""
-    return NoDaemon(f"no response on {path}{span}" + (f" to the request `{operation}`" if operation else ""), BUSY)
+    text = f"no response on {path}{span}" + (f" to the request `{operation}`" if operation else "")
+    return NoDaemon(text, "nothing was changed; the daemon may be hung or very busy", reason="silent")

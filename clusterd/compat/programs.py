@@ -7,7 +7,6 @@ them.
 from __future__ import annotations
 
 import errno
-import os
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -33,14 +32,30 @@ UIDGID_DIRECTORY = "/etc/corosync/uidgid.d"
 class Refusal:
     """A program that was refused or disconnected.
 
-    time: seconds since 1970.
+    time:    seconds since 1970.
+    outcome: refused or disconnected.
+    denied:  True if the cause is a missing permission.
     """
 
     time: float
     service: str
     credentials: Credentials
     name: str
-    reason: str
+    outcome: str
+    cause: str
+    denied: bool = False
+
+    @property
+    def fix(self) -> str | None:
+        """The command that admits the program, if there is one."""
+        if not self.denied or self.service not in SERVICES["corosync"]:
+            return None
+        user = self.credentials.uid
+        return f"printf 'uidgid {{\\n uid: {user}\\n}}\\n' >{UIDGID_DIRECTORY}/{user}"
+
+    @property
+    def reason(self) -> str:
+        return f"{self.outcome}: {self.cause}" + (f"; to grant it, run `{self.fix}`" if self.fix else "")
 
 
 class CompatServices:
@@ -94,6 +109,9 @@ class CompatServices:
                     "uid": one.credentials.uid,
                     "gid": one.credentials.gid,
                     "reason": one.reason,
+                    "outcome": one.outcome,
+                    "cause": one.cause,
+                    "fix": one.fix,
                     "time": one.time,
                 }
                 for one in self.refusals
@@ -103,9 +121,7 @@ class CompatServices:
 
     def _is_outdated(self, refusal: Refusal) -> bool:
         """Return True if a program had no permission, but its user has it now."""
-        service, process = self.services[refusal.service], refusal.credentials
-        reason = f"refused: {self.explain(errno.EACCES, refusal.service, process)}"
-        return refusal.reason == reason and service.check_access(process) != errno.EACCES
+        return refusal.denied and self.services[refusal.service].check_access(refusal.credentials) != errno.EACCES
 
     @property
     def in_ring(self) -> bool:
@@ -117,15 +133,6 @@ class CompatServices:
         if credentials.uid != 0 and credentials.gid != 0 and not self.allows(credentials):
             return errno.EACCES
         return 0 if self.in_ring else errno.EAGAIN
-
-    def explain(self, error: int, service: str, credentials: Credentials) -> str:
-        """Return why a program was refused, for the log. error: the result of `IpcService.check_access`."""
-        if error != errno.EACCES:
-            return "too many programs are connected" if error == errno.EMFILE else os.strerror(error)
-        if service not in SERVICES["corosync"]:
-            return "no permission"
-        user = credentials.uid
-        return f"no permission; to grant it, run `printf 'uidgid {{\\n uid: {user}\\n}}\\n' >{UIDGID_DIRECTORY}/{user}`"
 
     def load(self, program: str) -> None:
         """Import the modules of a program in the table. May run in another thread. May raise anything."""

@@ -25,6 +25,10 @@ MAX_PROBLEMS = 100  # reported per file; the others are counted
 EXPECTED = "Expected `KEY: value`, `SECTION {` or `}`"
 UNCLOSED = "Missing closing brace"
 UNOPENED = "Unexpected closing brace"
+_NO_NAME = "Missing section name before opening bracket '{'"
+_AFTER_OPENING = "Extra characters after opening bracket '{'"
+_BESIDE_CLOSING = "Extra characters before or after closing bracket '}'"
+_AT_BRACE = _NO_NAME, _AFTER_OPENING, _BESIDE_CLOSING
 _RANGES = (0, 0x20), (0x2000, 0x200F), (0x2028, 0x202F), (0x205F, 0x206F), (0xFE00, 0xFE0F)
 BLANKS = "".join(chr(code) for first, last in _RANGES for code in range(first, last + 1)) + (
     "\x7f\x85\xa0\xad\u034f\u061c\u115f\u1160\u1680\u180e\u2800\u3000\u3164\ufeff\uffa0\udca0"
@@ -40,10 +44,14 @@ def show_invisible(text: str) -> str:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Problem:
-    """An error or a warning about a line of a file. It is printed as FILE:LINE: sentence."""
+    """An error or a warning about a line of a file. It is printed as FILE:LINE: sentence.
+
+    at_brace: True if the line has a misplaced brace, which may explain why the braces do not match.
+    """
 
     line: int
     sentence: str
+    at_brace: bool = field(default=False, compare=False)
 
     def at(self, file: str) -> str:
         return f"{file}:{self.line}: {show_invisible(self.sentence)}"
@@ -174,7 +182,9 @@ def parse(text: bytes, problems: list[Problem]) -> Section:
         if not line or line.startswith("#"):
             continue
         if title is not None and line.startswith("{"):
-            problems.append(Problem(title[0], f"The opening bracket '{{' of {title[1]} must be on the same line"))
+            problems.append(
+                Problem(title[0], f"The opening bracket '{{' of {title[1]} must be on the same line", at_brace=True)
+            )
             line = title[1] + line
         elif title is not None:
             problems.append(Problem(title[0], EXPECTED))
@@ -184,7 +194,7 @@ def parse(text: bytes, problems: list[Problem]) -> Section:
             continue
         sentence = _line(line, number, stack, lengths)
         if sentence:
-            problems.append(Problem(number, sentence))
+            problems.append(Problem(number, sentence, at_brace=sentence in _AT_BRACE))
     if title is not None:
         problems.append(Problem(title[0], EXPECTED))
     if len(stack) > 1:
@@ -204,9 +214,9 @@ def _line(line: str, number: int, stack: list[Section], lengths: list[int]) -> s
         stack.append(section)  # even if it is invalid, because a closing brace follows
         lengths.append(length)
         if not name:
-            return "Missing section name before opening bracket '{'"
+            return _NO_NAME
         if after.strip(BLANKS):
-            return "Extra characters after opening bracket '{'"
+            return _AFTER_OPENING
         if lengths[-1] > MAX_PATH:
             return "Section path too long"
         return None
@@ -222,7 +232,7 @@ def _line(line: str, number: int, stack: list[Section], lengths: list[int]) -> s
         stack[-1].keys.append(Key(name, value, number))
         return None
     if line != "}":
-        return "Extra characters before or after closing bracket '}'"
+        return _BESIDE_CLOSING
     if len(stack) == 1:
         return UNOPENED
     stack.pop().end = number

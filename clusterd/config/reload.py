@@ -24,6 +24,7 @@ _RESTART = (
     r"|allow_downscale|expected_votes_tracking)"
     r"|store\.durability|logging\..*|uidgid\..*\.gid|system\.(?!firewall$).*|totem\.keyfile"
 )
+_LISTED = 4  # addresses in the sentence about a new link
 _SECRET = re.compile(r"totem\.key$")
 _MAX_TOKEN = 60.0
 """The longest token timeout, in seconds, that a change may set.
@@ -40,16 +41,20 @@ class ConfigDifference:
     changed:       all differences, as text.
     needs_restart: differences that do not take effect until the daemon restarts.
     refused:       reasons why the new configuration cannot replace the active one.
+    paths:         the keys in `changed`, except those of added and removed nodes.
+    summary:       `changed`, with a single entry for each added or removed link.
     """
 
     changed: tuple[str, ...]
     needs_restart: tuple[str, ...]
     refused: tuple[str, ...]
+    paths: tuple[str, ...] = ()
+    summary: tuple[str, ...] = ()
 
 
 def compare_configs(old: ClusterConfig, new: ClusterConfig) -> ConfigDifference:
     """Return the differences between two configurations. A different config_version alone does not count."""
-    changed = _nodes(old, new)
+    by_path: dict[str, str] = {}
     restart: list[str] = []
     refused: list[str] = []
     for path in sorted({*old.flat, *new.flat}):
@@ -62,7 +67,7 @@ def compare_configs(old: ClusterConfig, new: ClusterConfig) -> ConfigDifference:
         if reason:
             refused.append(f"{sentence}: {reason}")
             continue
-        changed.append(sentence)
+        by_path[path] = sentence
         if re.fullmatch(_RESTART, path):
             restart.append(sentence)
     if new.text != old.text and new.config_version <= old.config_version:
@@ -70,9 +75,15 @@ def compare_configs(old: ClusterConfig, new: ClusterConfig) -> ConfigDifference:
             f"config_version is {new.config_version}, but {old.config_version} is active: "
             f"raise it to {old.config_version + 1} or more"
         )
-    if refused:
-        return ConfigDifference(tuple(changed), (), tuple(refused))
-    return ConfigDifference(tuple(changed), tuple(restart), ())
+    nodes, links = _nodes(old, new), _whole_links(old, new)
+    others = [sentence for path, sentence in by_path.items() if _link_of(path) not in links]
+    return ConfigDifference(
+        changed=(*nodes, *by_path.values()),
+        needs_restart=() if refused else tuple(restart),
+        refused=tuple(refused),
+        paths=tuple(by_path),
+        summary=(*nodes, *links.values(), *others),
+    )
 
 
 def replaced_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeConfig]) -> list[str]:
@@ -148,6 +159,23 @@ def _nodes(old: ClusterConfig, new: ClusterConfig) -> list[str]:
     sentences = [f"node {before[n].name} (id {n}) removed" for n in sorted(before.keys() - after.keys())]
     sentences += [f"node {after[n].name} (id {n}) added" for n in sorted(after.keys() - before.keys())]
     return sentences
+
+
+def _whole_links(old: ClusterConfig, new: ClusterConfig) -> dict[int, str]:
+    """Return a sentence for each added or removed link."""
+    found = {link: f"link {link} removed" for link in sorted(old.transport.links.keys() - new.transport.links.keys())}
+    for link in sorted(new.transport.links.keys() - old.transport.links.keys()):
+        nodes = [node for _, node in sorted(new.transport.nodes.items()) if link in node.addresses]
+        listed = ", ".join(f"{node.name} {node.addresses[link]}" for node in nodes[:_LISTED])
+        more = f" and {len(nodes) - _LISTED} more" if len(nodes) > _LISTED else ""
+        found[link] = f"link {link} added ({listed}{more})"
+    return found
+
+
+def _link_of(path: str) -> int | None:
+    """Return the link to which a key belongs, if any."""
+    match = re.fullmatch(r"nodelist\.node\.\d+\.ring(\d)_addr|totem\.interface\.(\d+)\..+", path)
+    return int(match[1] or match[2]) if match else None
 
 
 def _belongs_to_changed_node(path: str, old: ClusterConfig, new: ClusterConfig) -> bool:

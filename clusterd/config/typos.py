@@ -74,7 +74,7 @@ class TypoCheck:
         causes = [
             problem
             for problem in self._problems
-            if "bracket" in problem.sentence
+            if problem.at_brace
             or (
                 problem.sentence == EXPECTED
                 and self._lines[problem.line - 1].decode("utf-8", "replace").strip(BLANKS) in names

@@ -50,3 +50,10 @@ EXIT_STATUS: Final[dict[str, int]] = {
 
 OTHER_PROBLEM = "other"
 """The code of a problem that an earlier version has reported without one. docs/problems.md lists all codes."""
+
+USUAL_HINTS = {
+    "no_quorum": "nothing was changed; run `clusterctl status` to see why",
+    "not_started": "is clusterd running?",
+    "exited": "clusterd has exited: start it again",
+}
+"""The hints that know nothing of the state. clusterctl replaces them with better ones (clusterd/cli/hints.py)."""

@@ -6,6 +6,7 @@ import errno
 from typing import TYPE_CHECKING, Any
 
 from cfs import errors as cfs
+from clusterd.control.codes import USUAL_HINTS
 from transport.errors import BadArgument, NoQuorum, OutcomeUnknown, QueueFull, Refused, TooLarge
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class SentInPart(OutcomeUnknown):
 _UNCHANGED = "nothing was changed"
 
 CODES: list[tuple[type[BaseException], str, str]] = [
-    (NoQuorum, "NO_QUORUM", "nothing was changed; run `clusterctl quorum` to see which votes are missing"),
+    (NoQuorum, "NO_QUORUM", USUAL_HINTS["no_quorum"]),
     (cfs.Expired, "OUTCOME_UNKNOWN", "check whether the change was made; this operation id cannot be used again"),
     (SentInPart, "OUTCOME_UNKNOWN", "resend only the remaining messages"),
     (OutcomeUnknown, "OUTCOME_UNKNOWN", "the change may have been made: check before retrying"),
@@ -118,5 +119,5 @@ def first_problem(name: str, error: ValidationError) -> str:
     """
     problem = error.errors(include_url=False, include_context=False, include_input=False)[0]
     if problem["type"] == "value_error":  # raised by a validator of requests.py
-        return problem["msg"].removeprefix("Value error, ")
+        return problem["msg"].removeprefix("Value error, ")  # fixed format
     return ": ".join((name, *filter(None, [".".join(map(str, problem["loc"]))]), problem["msg"]))

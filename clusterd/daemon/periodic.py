@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
-import re
 import subprocess
 import time
 from collections.abc import Callable, Mapping
@@ -47,8 +47,6 @@ FIRST_CHECK = 0.5
 PUBLISH_INTERVAL = 60.0
 """Seconds between checks of the published values."""
 _RENEWAL_TIMEOUT = 60.0
-_NOT_THE_REASON = re.compile(r"^clusterctl: | \([^()]*\)$")
-"""Matches the parts of the command's error line that are not the reason: its name and its advice."""
 
 
 class PeriodicTasks:
@@ -169,7 +167,7 @@ class PeriodicTasks:
 
     async def _renew(self) -> None:
         """Run `clusterctl updatecerts`, which logs what it creates."""
-        command = [*module_command("clusterd.cli"), "--socket", self._socket, "updatecerts"]
+        command = [*module_command("clusterd.cli"), "--socket", self._socket, "updatecerts", "--json"]
         try:
             process = await run_in_own_thread(partial(_start, command))
         except OSError as error:
@@ -187,8 +185,7 @@ class PeriodicTasks:
             self._renew_at = min(self._renew_at, self._loop.time() + RENEWAL_DELAY)
             return
         me = self._config().me
-        reason = _NOT_THE_REASON.sub("", problem)
-        self._report("certificates", certificate_problem(me, self._config().name_of(me), reason) if problem else None)
+        self._report("certificates", certificate_problem(me, self._config().name_of(me), problem) if problem else None)
         if problem:
             self._log.warning(f"certificates: renewal failed: {problem}")
             # Retry soon, because a removed node may have the keys of the current certificates.
@@ -202,7 +199,7 @@ def _start(command: list[str]) -> subprocess.Popen[bytes]:
         command,
         env=module_environment(),
         stdin=subprocess.DEVNULL,
-        stdout=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     )
 
@@ -213,7 +210,7 @@ def _set(future: asyncio.Future[None]) -> None:
 
 
 async def _wait(loop: asyncio.AbstractEventLoop, process: subprocess.Popen[bytes]) -> str:
-    """Wait for a process and return its error output, or "" if it was successful."""
+    """Wait for a process and return the message of its error, or "" if it was successful."""
     descriptor = kernel.open_process(process.pid)
     ended: asyncio.Future[None] = loop.create_future()
     loop.add_reader(descriptor, _set, ended)
@@ -222,7 +219,9 @@ async def _wait(loop: asyncio.AbstractEventLoop, process: subprocess.Popen[bytes
     finally:
         loop.remove_reader(descriptor)
         os.close(descriptor)
-    assert process.stderr is not None
-    with process.stderr as errors:  # a single line, which fits into a pipe's buffer
-        output = errors.read(1000).decode("utf-8", "replace").strip()
-    return (output or f"exit status {process.returncode}") if process.wait() else ""
+    answer, errors = process.communicate()  # a line each, which fits into a pipe's buffer
+    if not process.returncode:
+        return ""
+    with contextlib.suppress(ValueError, TypeError, LookupError):
+        return str(json.loads(answer)["error"]["message"])
+    return errors[-1000:].decode("utf-8", "replace").strip() or f"exit status {process.returncode}"

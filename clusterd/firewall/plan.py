@@ -28,6 +28,7 @@ FIREWALLD = ("inet", "firewalld")
 PRIORITY = 5405
 """Rich rules with a positive priority follow all others of their zone, so they never override a rule that denies."""
 _OPEN_HOOKS = ("input", "output")
+# fixed format
 _RICH_RULE = re.compile(rf'rule priority="{PRIORITY}" family="ipv[46]" source address="[^"]+" port port="\d+" .*accept')
 _ZONE = re.compile(r"(\S+)(?: \((.*)\))?")
 

@@ -122,9 +122,10 @@ class Administration:
         config = self._node.active_config.config
         if config is not before:  # `difference` may predate the lookup of its host names
             difference = compare_configs(before, config)
+        spread = ["the other members now use this node's configuration"] if text == before.text else []
         return {
             "config_version": config.config_version,
-            "changed": list(difference.changed),
+            "changed": [*difference.changed, *spread],
             "needs_restart": list(difference.needs_restart),
             **self._pending.new_trial(),
             "warnings": warnings,

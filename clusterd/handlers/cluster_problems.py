@@ -118,7 +118,8 @@ class ClusterProblems:
             found = [one for one in found if one["node"] not in unknown]  # they may well be online
             me, name = status["node"]["id"], status["node"]["name"]
             found += [problems.disabled_link_problem(me, name, link, why) for link, why in sorted(disabled.items())]
-        return self._onsets.date(problems.sort_problems([*found, *self._shared]), status["time"])
+        found = problems.postpone_fixes([*found, *self._shared], status)
+        return self._onsets.date(problems.sort_problems(found), status["time"])
 
     def update(self) -> bytes:
         """Update the list. Return this node's report for the other nodes."""

@@ -19,7 +19,7 @@ PATIENCE = 3.0
 """Seconds without a connection after which it is reported."""
 CHECK = "arbiter"
 """The name of the problems, and of the check of `clusterctl doctor`."""
-_LOST = " no connection to the arbiter "
+_MAX_CAUSE = 200
 _REASONS = {reason.name.lower(): f"it {text}" for reason, text in EXPLANATIONS.items()}
 
 
@@ -118,11 +118,12 @@ def connection_problem(
     """Return the problem if this node has no connection to its arbiter. now: Unix time."""
     if device is None or device["state"] in ("connected", "off") or now - device["since"] < PATIENCE:
         return None
-    text = f"{name_of(me)} has{_LOST}{device['host']}: {device['reason'] or 'no answer'}"
-    fix = f"start clusterd-qnetd there, or repair the network to its TCP port {device['port']}"
+    cause = f"no connection to the arbiter {device['host']}: {device['reason'] or 'no answer'}"[:_MAX_CAUSE]
+    text = f"{name_of(me)} has {cause}"
     if device["state"] == "refused":
-        fix = setup_command(device)
-    return warning(CHECK, me, text, fix, code="arbiter_unreachable")
+        return {**warning(CHECK, me, text, setup_command(device), code="arbiter_refuses"), "cause": cause}
+    fix = f"start clusterd-qnetd there, or repair the network to its TCP port {device['port']}"
+    return {**warning(CHECK, me, text, fix, code="arbiter_unreachable"), "cause": cause}
 
 
 def cannot_write(device: QuorumDevice) -> bool:
@@ -164,20 +165,13 @@ def setup_command(device: QuorumDevice) -> str:
 
 def join_connection_problems(found: Sequence[Problem], name_of: Callable[[int], str]) -> list[Problem]:
     """Return the problems, with one instead of several nodes' reports that they lack a connection for one reason."""
-    groups: dict[tuple[str, str], list[Problem]] = {}
+    groups: dict[tuple[str, str, str | None], list[Problem]] = {}
     for one in found:
-        if one["code"] == "arbiter_unreachable" and one["node"] is not None and _LOST in one["text"]:
-            groups.setdefault((one["text"].partition(_LOST)[2], one["fix"] or ""), []).append(one)
+        if "cause" in one:
+            groups.setdefault((one["code"], one["cause"], one["fix"]), []).append(one)
     several = {key: group for key, group in groups.items() if len(group) > 1}
-    joined = [
-        warning(
-            CHECK,
-            None,
-            f"{join_names([name_of(one['node'] or 0) for one in group])} have{_LOST}{reason}",
-            fix,
-            code="arbiter_unreachable",
-            since=min(one["since"] for one in group),
-        )
-        for (reason, fix), group in several.items()
-    ]
+    joined: list[Problem] = []
+    for (_, cause, _), group in several.items():
+        names = join_names([name_of(one["node"] or 0) for one in group])
+        joined.append({**min(group, key=lambda one: one["since"]), "node": None, "text": f"{names} have {cause}"})
     return [one for one in found if not any(one in group for group in several.values())] + joined

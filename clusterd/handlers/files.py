@@ -274,6 +274,7 @@ class LocalFiles:
                     "file": d.file,
                     "kind": d.kind,
                     "reason": d.reason,
+                    "planned": d.planned,
                 }
                 for d in await self._context.host.discarded()
             ]

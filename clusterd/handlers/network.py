@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from clusterd.control.responses.network import ProbeHeard, ProbeRow, ProbeTarget
 from clusterd.handlers.context import HandlerContext
 from clusterd.host import interfaces
-from clusterd.netcheck.messages import MAX_SECONDS, OLDER_VERSION, SECRET, ListenRequest, ProbeCounts, decode
+from clusterd.netcheck.messages import MAX_SECONDS, SECRET, ListenRequest, ProbeCounts, decode
 from clusterd.netcheck.probing import MAX_PARALLEL, Probing, encode_heard, encode_result
 from transport.errors import BadArgument, QueueFull, Refused, WireError
 from transport.events import PeerMessage, ProbeReceived
@@ -190,7 +190,7 @@ class NetworkMeasurements:
     def _explain_missing_secret(self, row: ProbeRow, peer: NodeId, path: PathRow | None) -> None:
         """Set the state and reason in the row of a node that has not received the secret."""
         if peer in self._node.endpoint.links.reachable():
-            row["state"], row["reason"] = "unmeasured", OLDER_VERSION
+            row["state"], row["reason"], row["too_old"] = "unmeasured", "an older version of clusterd runs there", True
         else:
             reason = (path.reason if path is not None else None) or "no answer"
             refused = path is not None and path.code is PathCode.REFUSED

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.control import frames
 from clusterd.control.codes import OTHER_PROBLEM
+from clusterd.control.hints import after_quorum
 from clusterd.control.responses.status import Problem, Status
 from clusterd.handlers.wording import join_names
 from clusterd.host.daily_backup import MAX_AGE, LastRun
@@ -47,6 +48,7 @@ _CODES_OF_CHECKS = {
     "programs": "foreign_join",
 }
 """The codes for the reports of version 0.3, which has only one problem for each of these checks."""
+_FIXED_BY_CHANGES = "arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "token_too_short"
 
 CHECK_TITLES = {"in force": "active config", "set aside": "quarantine"}
 """Check name -> title for people, if different. `--json` keeps the original names for compatibility."""
@@ -115,7 +117,7 @@ class NodeReport(NamedTuple):
 def _read_problem(found: Mapping[str, object]) -> Problem:
     node, fix = found["node"], found["fix"]
     make = error if found["severity"] == "error" else warning
-    return make(
+    problem = make(
         str(found["check"]),
         node if isinstance(node, int) else None,
         str(found["text"]),
@@ -123,11 +125,22 @@ def _read_problem(found: Mapping[str, object]) -> Problem:
         code=str(found.get("code") or _CODES_OF_CHECKS.get(str(found["check"]), OTHER_PROBLEM)),
         since=_read_time(found.get("since")),
     )
+    if "cause" in found:
+        problem["cause"] = str(found["cause"])
+    return problem
 
 
 def _read_time(found: object) -> float:
     """Return a Unix time of another node, or 0 if it is missing or no date can be made of it."""
     return float(found) if isinstance(found, int | float) and 0 < found < 1 << 33 else 0.0
+
+
+def postpone_fixes(found: Iterable[Problem], status: Status) -> list[Problem]:
+    """Return the problems. Fixes that change the cluster say so if that is impossible now."""
+    return [
+        {**one, "fix": after_quorum(one["fix"], status)} if one["fix"] and one["code"] in _FIXED_BY_CHANGES else one
+        for one in found
+    ]
 
 
 def sort_problems(found: Iterable[Problem]) -> list[Problem]:
@@ -151,7 +164,7 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
     cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
     if removed := cluster.get("removed"):
         text = f"{removed['by']} removed this node from the cluster"
-        return [error("quorum", me, text, "clusterctl leave, then clusterctl add", code="node_removed")]
+        return [error("quorum", me, text, "clusterctl leave, then clusterctl add ADDR", code="node_removed")]
     if cluster.get("standalone"):
         fix = "clusterctl create NAME for a new cluster, or clusterctl add ADDR to join one"
         return [warning("quorum", me, "this host is not in a cluster", fix, code="standalone")]
@@ -167,9 +180,8 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
         ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
         missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
         text = f"configuration version {cluster['config_version']} {ends}{missing}"
-        found.append(
-            warning("in force", None, text, "clusterctl undo, to roll back at once", code="config_unconfirmed")
-        )
+        undo = "To roll it back at once: clusterctl undo" if quorum["quorate"] and left > 0 else None
+        found.append(warning("in force", None, text, undo, code="config_unconfirmed"))
     return found
 
 
@@ -201,7 +213,9 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
         PathCode.WRONG_KEY: "Copy authkey from a member to the node without quorum, and restart clusterd there",
         PathCode.WRONG_IDENTITY: f"on {name}: clusterctl doctor; on {me}: clusterctl doctor",
     }
-    return f"{name} is offline: {describe_path(path, me)}", fixes.get(path.code, f"Switch it on; if it is on, {doctor}")
+    return f"{name} is offline: {describe_path(path, me)}", fixes.get(
+        path.code, f"Switch it on, or if it is running, {doctor}"
+    )
 
 
 def describe_path(path: PathRow, me: str) -> str:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -35,11 +35,14 @@ _PREFIX = "clusterd."
 class ProblemSource(NamedTuple):
     """The problems of a service that publishes a status value on each node.
 
-    find: takes the status, the nodes' values and the text of `.vmlist`. Not called unless some node has the value.
+    files: takes the status and the text of `.vmlist`, and returns the paths of at most 100 files that `find` needs.
+    find:  takes the status, the nodes' values, and the texts of `.vmlist` and of those files that exist, by path.
+    Neither is called unless some node has the value.
     """
 
     key: str
-    find: Callable[[Status, list[StatusValue], str], list[Problem]]
+    files: Callable[[Status, str], list[str]]
+    find: Callable[[Status, list[StatusValue], dict[str, str]], list[Problem]]
 
 
 def entry_points(group: str) -> dict[str, str]:
@@ -65,7 +68,9 @@ def full_status(client: Client) -> Status:
     for source in load_all("problems").values():
         with suppress(ClientError):
             if values := client.values(source.key)["values"]:
-                _add_problems(status, source.find(status, values, client.special(".vmlist")["text"]))
+                vmlist = client.special(".vmlist")["text"]
+                files = client.files(paths)["files"] if (paths := source.files(status, vmlist)) else []
+                _add_problems(status, source.find(status, values, _texts(vmlist, files)))
     return status
 
 
@@ -77,8 +82,14 @@ async def read_full_status(client: AsyncClient) -> Status:
     for source in load_all("problems").values():
         with suppress(ClientError):
             if values := (await client.values(source.key))["values"]:
-                _add_problems(status, source.find(status, values, (await client.special(".vmlist"))["text"]))
+                vmlist = (await client.special(".vmlist"))["text"]
+                files = (await client.files(paths))["files"] if (paths := source.files(status, vmlist)) else []
+                _add_problems(status, source.find(status, values, _texts(vmlist, files)))
     return status
+
+
+def _texts(vmlist: str, files: Iterable[Any]) -> dict[str, str]:
+    return {".vmlist": vmlist} | {one["path"]: one["data"].decode(errors="replace") for one in files}
 
 
 def _with_codes(status: Status) -> Status:

@@ -131,9 +131,9 @@ class Lab:
         return [f"127.{self.base}.{link}.{ident}" for link in range(self.links)]
 
 
-def describe(ident: int) -> str:
+def describe(ident: int, article: str = "the ") -> str:
     """Return `node N` or `the arbiter`."""
-    return "the arbiter" if ident == ARBITER else f"node {ident}"
+    return f"{article}arbiter" if ident == ARBITER else f"node {ident}"
 
 
 def command(name: str, words: str) -> str:

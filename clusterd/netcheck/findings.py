@@ -14,7 +14,6 @@ from typing_extensions import TypedDict
 
 from clusterd.control.responses.network import ProbeRow
 from clusterd.host.interfaces import InterfaceAddress, find_address
-from clusterd.netcheck.messages import OLDER_VERSION
 from transport.link.mtu import SAFE_V4, SAFE_V6
 
 GOOD_LATENCY, HIGH_LATENCY = 0.005, 0.010
@@ -104,7 +103,7 @@ def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Find
     not_measured = [row for row in rows if row["state"] == "unmeasured"]
     for reason in dict.fromkeys(row["reason"] or "" for row in not_measured):
         alike = [row for row in not_measured if row["reason"] == reason]
-        yield _finding("usable" if reason == OLDER_VERSION else "bad", link, alike, f"was not measured: {reason}.")
+        yield _finding("usable" if alike[0].get("too_old") else "bad", link, alike, f"was not measured: {reason}.")
     refusing = [row for row in rows if row["state"] == "refused"]
     if refusing:
         message = f"does not work: no program is listening on UDP port {port_of(refusing[0]['remote'])} there."

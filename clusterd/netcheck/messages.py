@@ -20,8 +20,6 @@ FIRST_BYTE = 2
 SECRET = 16
 MAX_SECONDS = 3600
 """Maximum time, in seconds, for which a node answers another node's measurement."""
-OLDER_VERSION = "an older version of clusterd runs there"
-"""The reason shown for a node that does not support these messages."""
 _LISTEN, _HEARD = 1, 2
 
 

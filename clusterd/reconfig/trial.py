@@ -270,12 +270,13 @@ class Trial:
         return own + tuple(others[reason] for reason in others if reason not in own)
 
     def _own_missing(self) -> tuple[str, ...]:
+        """Return what this node lacks, in words that also fit after the rollback."""
         record, name = self.record, self._name_of
         away = [node for node in record.members if node not in self._members]
         down = [(peer, link) for peer, link in record.wanted if peer not in away and (peer, link) not in self._up]
         return (
-            *(f"{name(node)} is not back" for node in away if node != self._me),
-            *(f"link {link} to {name(peer)} is down" for peer, link in down),
+            *(f"no contact with {name(node)}" for node in away if node != self._me),
+            *(f"no link {link} to {name(peer)}" for peer, link in down),
         )
 
     # -- timeouts and output ---------------------------------------------------------------------------------

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import math
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -139,7 +138,7 @@ class TrialCoordinator:
             window = max(config.confirm, math.ceil(3 * steady))
             trial.start(before.text, window, self._members, wanted, steady, now)
             self._deferred.append(TrialStarted(config.config_version, window))
-            self.changed = tuple(difference.changed)
+            self.changed = difference.summary
             like_me = [node for node in self._members if self._texts.get(node) == _digest(before.text)]
             if len(like_me) < len(self._members) and min(like_me, default=0) == self._me:
                 trial.send_trial(now)  # to members that already had these settings, from a newer file
@@ -155,7 +154,7 @@ class TrialCoordinator:
             return "it adds or removes nodes"
         if any(node.votes and not before.transport.nodes[node.id].votes for node in config.transport.nodes.values()):
             return "it gives votes to a node that had none"
-        if all(change.startswith("quorum.device.votes: ") for change in difference.changed):
+        if difference.paths == ("quorum.device.votes",):
             return "it changes only the votes of the quorum device"  # in steps of one vote, which should be fast
         if not config.confirm:
             return "totem.confirm is 0"
@@ -168,12 +167,11 @@ class TrialCoordinator:
         record = self.trial.record
         previous, begun = record.previous, record.until - record.window
         back = equal_except_version(previous, config.text)
-        reasons = tuple(re.sub(r" is (not back|down)$", r" was \1", reason) for reason in self.trial.failed)
         date = self._active_config.date()
         self.last = TrialEnded(
             before.config_version,
             kept=False,
-            reasons=reasons,
+            reasons=self.trial.failed,
             now=config.config_version,
             back=back,
             before=version_of(previous),

@@ -72,7 +72,7 @@ def check_nodes(client: Client, status: Status) -> None:
     if status["cluster"].get("standalone"):
         raise Conflict("this host is not in a cluster", "run clusterctl create NAME first")
     if not status["quorum"]["quorate"]:
-        raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}", "nothing was changed")
+        raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}")
     if away := [node["name"] for node in status["nodes"] if not node["online"]]:
         hint = f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are gone for good with delnode"
         raise Conflict(f"all nodes must be online, but {_are(away, 'offline')}", hint)

@@ -14,6 +14,7 @@ from cfs.io import generations
 from cfs.io.database import Database, DatabaseDamaged
 from cfs.io.discarded import (
     FOLDER,
+    PLANNED,
     DiscardedItem,
     move_to_quarantine,
     new_id,
@@ -172,7 +173,7 @@ def _move(old: Path, root: Path, reason: str) -> str | None:
 
 
 def _described(root: Path, path: Path, number: int, reason: str) -> DiscardedItem:
-    ident = new_id(f"gen-{number}")
+    ident = new_id(f"gen-{number}{PLANNED}")
     entries, revision, index, epoch, kind = 0, 0, 0, "", "store"
     try:
         state, end = _load(path)

@@ -8,8 +8,6 @@ from typing import Any
 
 from markupsafe import Markup, escape
 
-from clusterd.web.link_changes import summarize_links
-
 UNKNOWN = "-"
 
 
@@ -115,5 +113,4 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "percent": percent,
     "with_code": with_code,
     "line_kind": line_kind,
-    "summarize_links": summarize_links,
 }

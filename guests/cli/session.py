@@ -19,6 +19,7 @@ from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeU
 from clusterd.setup.audit import describe_user
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange
+from guests.cluster.orphans import read_takers
 from guests.cluster.overview import require_own_management
 from guests.cluster.tree import Guest
 
@@ -101,7 +102,10 @@ class Session:
                 raise
             if not (verdict := await self.cluster.quorum())["quorate"]:
                 raise NoQuorum(f"{error.message}, and this node has no quorum: {verdict['reason']}") from None
-            error.hint = f"if it is off for good, run `clusterctl guest take {guest.vmid} --from {guest.node}`"
+            error.hint = f"bring {guest.node} back: no other node has the disks of guest {guest.vmid}"
+            if takers := await read_takers(self.cluster, guest):
+                command = f"clusterctl guest take {guest.vmid} --from {guest.node} --to {takers[0]}"
+                error.hint = f"if it is off for good, run `{command}`"
             raise
 
     def check_interrupt(self) -> None:

@@ -2,42 +2,81 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING
 
+from clusterd.control.hints import after_quorum
 from clusterd.host.extensions import ProblemSource
-from guests.cluster.reports import KEY, Trouble, current_reports, decode_report
+from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
+from guests.config.guest_file import guest_path, parse_owners
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
 
 START_HINT = "systemctl enable --now clusterd-guests"
+_MAX_EXAMINED = 50  # guests of offline nodes
+_FIXED_BY_CHANGES = (
+    *("guest_copy_late", "guest_copy_schedule", "guest_copy_target_silent", "guest_disk_error"),
+    *("guest_down_with_copy", "guest_moved_by_hand", "guest_stray_copy"),
+)
 
 
-def find_problems(status: Status, values: list[StatusValue], vmlist: str) -> list[Problem]:
+def list_files(status: Status, vmlist: str) -> list[str]:
+    """Return the files that show whether the guests of offline nodes can be taken."""
+    offline = {node["name"] for node in status["nodes"] if not node["online"]}
+    paths = [guest_path(node, vmid) for vmid, node in sorted(parse_owners(vmlist).items()) if node in offline]
+    if not paths:
+        return []
+    from guests.cluster.orphans import SHARED_FILES  # too slow to import for every `clusterctl status`
+
+    return [*SHARED_FILES, *paths[:_MAX_EXAMINED]]
+
+
+def find_problems(status: Status, values: list[StatusValue], files: dict[str, str]) -> list[Problem]:
     """Return the problems. There are none in a cluster on which no service for guests runs.
 
     values: the nodes' reports.
-    vmlist: the text of the special file `.vmlist`.
+    files:  the texts of the special file `.vmlist` and of those that `list_files` has named.
     """
-    reports = current_reports(values, status["nodes"], status["time"])
-    machines = [(int(vmid), one) for vmid, one in json.loads(vmlist).get("ids", {}).items() if one["type"] == "qemu"]
+    reports, owners = current_reports(values, status["nodes"], status["time"]), parse_owners(files[".vmlist"])
     found: list[Problem] = []
     for node in status["nodes"] if reports else ():
         name = node["name"]
-        own = sorted(vmid for vmid, guest in machines if guest["node"] == name)
-        listed = f"guest{'s' * (len(own) > 1)} {', '.join(map(str, own[:10]))}{', ...' * (len(own) > 10)}"
+        own = sorted(vmid for vmid, owner in owners.items() if owner == name)
         troubles = reports[name].troubles if name in reports else []
         if own and not node["online"]:
-            fix = f"If it is off for good: clusterctl guest take {own[0]} --from {name}"
-            text, since = f"{name} is offline and has {listed}", _offline_since(status, node["id"])
+            text, since = f"{name} is offline and has {_list(own)}", _offline_since(status, node["id"])
+            fix = _advise(status, name, own, files, reports)
             troubles = [Trouble("warning", text, fix, code="guests_offline", since=since)]
         elif own and name not in reports:
-            text = f"clusterd-guests is not running on {name}, which has {listed}"
+            text = f"clusterd-guests is not running on {name}, which has {_list(own)}"
             since = _last_report(status, values, name)
             troubles = [Trouble("warning", text, f"On {name}: {START_HINT}", code="guests_service_down", since=since)]
-        found += [_to_problem(one, node["id"]) for one in troubles]
+        for one in troubles:
+            fix = after_quorum(one.fix, status) if one.fix and one.code in _FIXED_BY_CHANGES else one.fix
+            found.append(_to_problem(one._replace(fix=fix), node["id"]))
     return found
+
+
+def _list(guests: list[int]) -> str:
+    return f"guest{'s' * (len(guests) > 1)} {', '.join(map(str, guests[:10]))}{', ...' * (len(guests) > 10)}"
+
+
+def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:
+    """Return what can be done for the guests of an offline node."""
+    from guests.cluster.orphans import find_takers
+
+    takers = {
+        vmid: find_takers(vmid, files[path], files, reports)
+        for vmid in guests
+        if (path := guest_path(node, vmid)) in files
+    }
+    sentences = []
+    if stuck := [vmid for vmid, nodes in takers.items() if not nodes]:
+        sentences.append(f"Bring {node} back: no other node has the disks of {_list(stuck)}")
+    if free := next((vmid for vmid, nodes in takers.items() if nodes), None):
+        command = f"clusterctl guest take {free} --from {node} --to {takers[free][0]}"
+        sentences.append(after_quorum(f"If {node} is off for good: {command}", status))
+    return ". ".join(sentences)
 
 
 def _to_problem(trouble: Trouble, node: int) -> Problem:
@@ -70,4 +109,4 @@ def _started(status: Status) -> int:
     return round(status["time"] - status["node"]["uptime_s"])
 
 
-SOURCE = ProblemSource(KEY, find_problems)
+SOURCE = ProblemSource(KEY, list_files, find_problems)

@@ -7,7 +7,6 @@ condition of the file's revision, so of several attempts that rely on the same r
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -17,7 +16,7 @@ from clusterd.client import AsyncClient, ClientError, Conflict, NotFound
 from clusterd.config import held_guests
 from guests.cluster.majority import require_majority
 from guests.config import jobs, storage
-from guests.config.guest_file import guest_path, read_keys
+from guests.config.guest_file import guest_path, parse_owners, read_keys
 from guests.config.protection import FOLDER, Protection, parse_protection, protection_path
 
 if TYPE_CHECKING:
@@ -85,12 +84,6 @@ async def prepare_store(cluster: AsyncClient, node: str) -> None:
     """
     folders = f"nodes/{node}", f"nodes/{node}/qemu-server"
     await cluster.transaction([{"op": "mkdir", "path": path, "parents": True} for path in folders])
-
-
-def parse_owners(vmlist: str) -> dict[int, str]:
-    """Return the owner of each virtual machine, from the text of the special file `.vmlist`."""
-    listed = json.loads(vmlist).get("ids", {})
-    return {int(vmid): guest["node"] for vmid, guest in listed.items() if guest["type"] == "qemu"}
 
 
 async def read_owners(cluster: AsyncClient) -> dict[int, str]:

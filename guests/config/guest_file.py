@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,6 +15,12 @@ MAX_MEMORY = 1 << 24
 
 def guest_path(node: str, vmid: int) -> str:
     return f"nodes/{node}/qemu-server/{vmid}.conf"
+
+
+def parse_owners(vmlist: str) -> dict[int, str]:
+    """Return the owner of each virtual machine, from the text of the special file `.vmlist`."""
+    listed = json.loads(vmlist).get("ids", {})
+    return {int(vmid): guest["node"] for vmid, guest in listed.items() if guest["type"] == "qemu"}
 
 
 def read_keys(text: str) -> dict[str, str]:

@@ -233,8 +233,8 @@ def _last_message(log: Path, offset: int) -> str:
     with suppress(OSError), log.open("rb") as file:
         file.seek(offset)
         lines = (text := file.read(65536).decode(errors="replace")).splitlines()
-        if "support requested features" in text:
-            lacking = ", ".join(re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)[:20])
+        if "support requested features" in text:  # fixed format
+            lacking = ", ".join(re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)[:20])  # fixed format
             return f"cpu: this host's processors lack {lacking or 'some of its features'}"
         errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line] or lines[-1:]
         return errors[-1].rpartition(f"{QEMU}: ")[2].rpartition("}: ")[2][-300:] if errors else ""

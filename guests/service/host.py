@@ -155,7 +155,7 @@ class Host:
         if trouble != known:
             self.changed.set()
             if trouble is not None:
-                self.note(vmid, trouble.text.removeprefix(f"guest {vmid}").lstrip(": "))
+                self.note(vmid, f"{trouble.severity}: {trouble.text}")
         if trouble is not None:
             self.troubles[vmid, subject] = trouble
 
@@ -165,7 +165,8 @@ class Host:
             states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
             busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
             now = int(time.time())
-            self._stalls = {one: self._stalls.get(one, now) for one in _find_stalls(busy)}
+            failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
+            self._stalls = {one: self._stalls.get(one, now) for one in _find_stalls(busy, failed)}
             stalls = [one._replace(since=since) for one, since in self._stalls.items()]
             report = Report(0, 0, busy, self.copies.times(), sorted([*self.troubles.values(), *stalls]))
             last, when = self._published
@@ -194,14 +195,14 @@ class Host:
         return GuestState("paused", since, detail=_DISK_ERROR * (instance.status == "io-error"))
 
 
-def _find_stalls(states: dict[int, GuestState]) -> Iterator[Trouble]:
+def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterator[Trouble]:
     """Yield a problem for each guest that stands still until someone acts."""
     for vmid, state in states.items():
         if state.state == "undecided":
-            fix = "Bring the missing nodes back, or remove them with clusterctl delnode --force"
+            fix = "Bring the missing nodes back. If lost: clusterctl recover, then clusterctl delnode NODE --force"
             text = f"guest {vmid} is paused: only a majority can decide its migration"
             yield Trouble("error", text, fix, code="guest_undecided", guest=vmid)
-        elif state.detail == _DISK_ERROR:
+        elif state.state == "paused" and vmid in disk_failed:
             text, fix = f"guest {vmid} is paused: {_DISK_ERROR}", f"Make room, then: clusterctl guest start {vmid}"
             yield Trouble("error", text, fix, code="guest_disk_error", guest=vmid)
 

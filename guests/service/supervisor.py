@@ -78,7 +78,7 @@ class Supervisor:
         self._next_round = 0.0
         self._standing_back = ""
         self._is_prepared = False
-        self._busy: set[tuple[int, str]] = set()
+        self._busy: dict[tuple[int, str], bool] = {}  # the work in progress, and whether it is a copy
         self._not_before: dict[tuple[int, str], float] = {}
         self._missing_since: dict[int, float] = {}
         self._restarts: dict[int, list[float]] = {}
@@ -158,18 +158,24 @@ class Supervisor:
         return bool(reason)
 
     def _begin(
-        self, vmid: int, subject: str, work: Callable[[], Coroutine[Any, Any, object]], pause: float = 0.2
+        self,
+        vmid: int,
+        subject: str,
+        work: Callable[[], Coroutine[Any, Any, object]],
+        pause: float = 0.2,
+        is_copy: bool = False,
     ) -> None:
         """Start some work, unless the guest is busy or the work was done a moment ago. Report a failure.
 
-        pause: seconds before it can be repeated after a success.
+        pause:   seconds before it can be repeated after a success.
+        is_copy: the work runs in the background itself, so it does not interrupt other such work.
         """
         key, wait = (vmid, subject), self._not_before.get((vmid, subject), 0.0) - time.monotonic()
         other = self._host.activities.get(vmid)
         if wait > 0:
             self._wake_in(wait)
-        elif key not in self._busy and (other is None or (other.rank is Rank.BACKGROUND and "copy" not in subject)):
-            self._busy.add(key)
+        elif key not in self._busy and (other is None or (other.rank is Rank.BACKGROUND and not is_copy)):
+            self._busy[key] = is_copy
             self._host.spawn(self._attempt(vmid, subject, work, pause))
 
     async def _attempt(
@@ -185,7 +191,7 @@ class Supervisor:
                 self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint, code="guest_task_failed"))
                 pause = _RETRY
         finally:
-            self._busy.discard((vmid, subject))
+            del self._busy[vmid, subject]
             self._not_before[vmid, subject] = time.monotonic() + pause
             self._host.changed.set()
 
@@ -346,8 +352,8 @@ class Supervisor:
         for wait, every, subject, job in sorted(due):
             if wait > 0:
                 self._wake_in(wait)
-            elif sum(name.startswith("copy to") for _, name in self._busy) < _MAX_COPIES:
-                self._begin(job.vmid, subject, partial(self._copy, job), pause=min(every / 2, 2.0))
+            elif sum(self._busy.values()) < _MAX_COPIES:
+                self._begin(job.vmid, subject, partial(self._copy, job), pause=min(every / 2, 2.0), is_copy=True)
 
     async def _copy(self, job: Job) -> None:
         what = f"its disks are being copied to {job.target}"

@@ -90,7 +90,7 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
     status = await cluster.status()  # after the files: a node that has returned since then changes their revisions
     me, owner = status["node"]["name"], next((one for one in status["nodes"] if one["name"] == guest.node), None)
     if owner is not None and owner["online"]:
-        raise Conflict(f"{guest.node} is online", f"run `clusterctl guest migrate {vmid} NODE`")
+        raise Conflict(f"{guest.node} is online", f"run `clusterctl guest migrate {vmid} {me}`")
     wait = math.inf
     if (
         owner

@@ -12,6 +12,7 @@ from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.web.sections import Section
 from guests.cluster import tree
+from guests.cluster.orphans import read_takers
 from guests.cluster.overview import describe_hardware, describe_state, find_other_manager, read_overview
 from guests.web.dialogs import DIALOGS
 
@@ -34,11 +35,13 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
     if row is None:
         raise NotFound(f"there is no guest {vmid}", "it may have been destroyed")
     guest = await tree.require_guest(cluster, vmid, linearizable=False)
+    is_orphan = not any(node["online"] and node["name"] == row["node"] for node in overview.nodes)
     return {
         "guest": {**row, "words": describe_state(row)},
         "hardware": describe_hardware(guest.keys),
         "file": guest.path,
-        "is_orphan": not any(node["online"] and node["name"] == row["node"] for node in overview.nodes),
+        "is_orphan": is_orphan,
+        "takers": await read_takers(cluster, guest) if is_orphan else [],
         "problems": [one for one in status.get("problems", ()) if one.get("guest") == vmid],
         "managed_elsewhere": await find_other_manager(cluster),
     }

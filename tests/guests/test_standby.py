@@ -36,7 +36,9 @@ def test_a_guest_is_taken_only_from_a_node_that_is_off(site: Site) -> None:
     assert "n1 is online" in site.attempt("take", shared, "--from", "n1", "--yes").fails(6)
     lose(site)
     assert f"guest take {shared} --from n1" in site.attempt("start", shared).fails(1)
-    assert f"guest take {shared} --from n1" in site.wait_problem("n1 is offline and has guests")["fix"]
+    assert "guest take" not in site.attempt("start", local).fails(1)
+    fix = site.wait_problem("n1 is offline and has guests")["fix"]
+    assert f"no other node has the disks of guest {local}" in fix and f"guest take {shared} --from n1 --to n2" in fix
     assert "is only on n1" in site.attempt("take", local, "--from", "n1", "--yes").fails(1)
     assert "Is n1 switched off?" in site.attempt("take", shared, "--from", "n1").fails(2)
     last = site.counts(shared)[-1]

@@ -62,7 +62,7 @@ def _already_removed(context: CommandContext, client: Client) -> int:
     if status["cluster"].get("standalone"):
         raise Conflict("this host is not in a cluster", "run this command on a member of the cluster")
     if not status["quorum"]["quorate"]:
-        raise NoQuorum(f"this node may not know all nodes: {status['quorum']['reason']}", "nothing was changed")
+        raise NoQuorum(f"this node may not know all nodes: {status['quorum']['reason']}")
     answer: dict[str, Any] = {
         "node": {"id": None, "name": wanted},
         "dry_run": bool(context["dry-run"]),

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable, styled, write
-from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, UsageError
+from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NoQuorum, UsageError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -66,6 +66,10 @@ def apply_change(
     except ConfigRefused as error:
         error.details["diff"] = diff
         raise
+    except NoQuorum as error:
+        if steps := _move_by_hand(context, client, present["text"], text, version + 1):
+            error.add_note(steps)
+        raise
     answer: dict[str, Any] = {**preview, "diff": diff, "dry_run": bool(context["dry-run"]), "confirmed": None}
     for warning in preview.get("warnings", ()):
         context.print_note(f"{styled('!!', '33')}  {printable(warning)}")
@@ -77,6 +81,31 @@ def apply_change(
     answer |= client.configure(text, version)
     audit.log(client, done)
     return _await_outcome(context, client, answer, done)
+
+
+def _move_by_hand(context: CommandContext, client: Client, before: str, after: str, version: int) -> str:
+    """Return how to change addresses without quorum, or "" if none changes. A moved node may be why there is none.
+
+    A node's packets are accepted from any address, and the members then adopt its newer configuration.
+    """
+    from clusterd.config import amend
+    from clusterd.config.defaults import CONFIG_FILE
+    from clusterd.config.draft import ConfigDraft
+
+    old, new = (amend.node_addresses(ConfigDraft(text.encode())) for text in (before, after))
+    moved = [
+        node["name"]
+        for node in client.nodes()["nodes"]
+        if any(new[node["id"]].get(link, address) != address for link, address in old[node["id"]].items())
+    ]
+    if not moved:
+        return ""
+    file = "corosync.conf" if context.options["node"] else CONFIG_FILE
+    where, restart = (f"{moved[0]}'s", f"on {moved[0]}") if len(moved) == 1 else ("every node's", "on each of them")
+    return (
+        f"If the old address is already gone, make this change in {where} {file}, set config_version to {version} "
+        f"there, and then, {restart}: clusterctl restart. When it has quorum, on {moved[0]}: clusterctl reload"
+    )
 
 
 def _check_offline_nodes(client: Client, before: str, after: str) -> None:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
 from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.control.hints import after_quorum
 
 if TYPE_CHECKING:
     from clusterd.control.responses.device import QuorumDevice
+    from clusterd.control.responses.status import Status
 
 CLOCK_WARNING = 10.0
 """The difference between the clocks, in seconds, that causes a warning."""
@@ -23,11 +26,14 @@ def arbiter(facts: NodeFacts) -> Finding:
         return skipped("no daemon")
     device = facts.status.get("qdevice")
     if device is None:
-        return skipped("the cluster has none")
+        return _without_arbiter(facts.status, facts.lab)
     if device["state"] == "off" and device["casting"]:
         return skipped("corosync-qdevice casts its votes")
     if device["state"] == "off":
-        return warning("the quorum device has no arbiter, so nobody casts its votes", "clusterctl qdevice setup ADDR")
+        return warning(
+            "the quorum device has no arbiter, so nobody casts its votes",
+            after_quorum("clusterctl qdevice setup ADDR", facts.status),
+        )
     try:
         days, ahead = _check_connection(facts, device)
     except Denied as error:
@@ -36,8 +42,9 @@ def arbiter(facts: NodeFacts) -> Finding:
         return problem(error.message, error.hint)
     except ClientError as error:
         return problem(error.message, error.hint or f"Open TCP port {device['port']} there")
+    set_up = after_quorum(setup_command(device), facts.status)
     if device["state"] == "refused":
-        return problem(f"{device['host']} does not accept this node: {device['reason']}", setup_command(device))
+        return problem(f"{device['host']} does not accept this node: {device['reason']}", set_up)
     if device["state"] != "connected":
         return warning(f"no connection to {device['host']} yet: {device['reason']}", "Try again in a few seconds")
     if abs(ahead) >= CLOCK_WARNING:
@@ -45,11 +52,21 @@ def arbiter(facts: NodeFacts) -> Finding:
         return warning(f"{text}: with a larger difference, certificates are not valid", "Synchronize both clocks")
     seconds = device["round_trip_s"] or 0.0
     if days < 30:
-        return warning(f"the certificate for {device['host']} expires in {days:.0f} days", setup_command(device))
+        return warning(f"the certificate for {device['host']} expires in {days:.0f} days", set_up)
     if is_far(seconds):
         text = f"{device['host']} answers after {seconds:.1f} s, so other nodes continue later after a failure"
         return warning(text, "Use an arbiter that is closer, or a faster line")
     return ok(f"{device['host']} answers in {seconds * 1000:.1f} ms; its certificate is valid")
+
+
+def _without_arbiter(status: Status, in_lab: bool) -> Finding:
+    """Warn if the cluster has two nodes, because no setting lets it survive the failure of each of them safely."""
+    if len(status["nodes"]) != 2:
+        return skipped("the cluster has none")
+    text = "two nodes without an arbiter: neither can tell whether the other has failed, so a failure can stop both"
+    advice = "Install clusterd-qnetd on a third host, run `clusterd-qnetd invite` there, and follow its output"
+    advice = "Create the lab with --arbiter" if in_lab else after_quorum(advice, status)
+    return Finding("warning", text, advice, code="arbiter_missing")
 
 
 def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, float]:
@@ -67,7 +84,7 @@ def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, fl
     with facts.client() as client:
         credentials, _ = read_credentials(client)
     if credentials is None:
-        return 0.0, 0.0
+        return math.inf, 0.0
     days = certificates.days_left(credentials.certificate, dt.datetime.now(dt.UTC))
     where = device.get("address") or device["host"], device["port"], facts.status["cluster"]["name"], credentials
     if device["arbiter"] == "clusterd":

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.control.hints import after_quorum
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -21,7 +22,8 @@ def certificates(facts: NodeFacts) -> Finding:
         return skipped("no daemon")
     try:
         with facts.client() as client:
-            return _check(client)
+            found = _check(client)
+        return found._replace(advice=found.advice and after_quorum(found.advice, facts.status))
     except Denied:
         return skipped("only root may read the certificates")
     except ClientError as error:

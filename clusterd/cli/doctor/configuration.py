@@ -9,6 +9,7 @@ import socket
 from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
+from clusterd.control.hints import after_quorum
 
 
 def file(facts: NodeFacts) -> Finding:
@@ -42,7 +43,9 @@ def active(facts: NodeFacts) -> Finding:
     if facts.file_text != facts.active_text:
         version = facts.status["cluster"]["config_version"]
         advice = "To apply the file, increment its config_version and run `clusterctl reload`"
-        return warning(f"the file differs from the active configuration (version {version})", advice)
+        return warning(
+            f"the file differs from the active configuration (version {version})", after_quorum(advice, facts.status)
+        )
     return ok("same as the file")
 
 

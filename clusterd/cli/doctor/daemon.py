@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 from pathlib import Path
@@ -9,7 +10,6 @@ from pathlib import Path
 from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
-from clusterd.client.protocol import BUSY
 from clusterd.host import owner
 
 
@@ -21,10 +21,14 @@ def running(facts: NodeFacts) -> Finding:
         log = f"; last log line: {last}" if last else ""
         if facts.lab:
             advice = facts.query_hint
-        elif facts.query_hint == BUSY:
+        elif facts.is_hung:
             advice = "The daemon may be hung. To restart it: clusterctl stop && clusterctl start"
+        elif facts.no_cluster:
+            advice = "Create or join a cluster first: see configuration"
+        elif facts.file_text is not None and facts.config is None:
+            advice = "Correct the configuration first, as shown below. Then: clusterctl start"
         else:
-            advice = "Create or join a cluster first: see configuration" if facts.no_cluster else "clusterctl start"
+            advice = "clusterctl start"
         return problem(f"{facts.query_error}{log}", advice)
     node = status["node"]
     return ok(f"{printable(node['name'])} runs clusterd {node['version']}, pid {node['pid']}")
@@ -99,7 +103,7 @@ def realtime(facts: NodeFacts) -> Finding:
         return ok("real-time priority is disabled by system.sched_rr")
     if os.sched_getscheduler(facts.pid) & ~os.SCHED_RESET_ON_FORK in (os.SCHED_RR, os.SCHED_FIFO):
         return ok("the daemon has real-time priority")
-    advice = "Run systemctl start clusterd, or grant CAP_SYS_NICE (for a container, on its host)"
+    advice = _grant(facts, "CAP_SYS_NICE")
     return warning(
         "no real-time priority: under load, the node may respond too late and be excluded from the cluster", advice
     )
@@ -116,5 +120,14 @@ def memory(facts: NodeFacts) -> Finding:
     locked = next((int(line.split()[1]) for line in lines if line.startswith("VmLck:")), 0)
     if locked:
         return ok(f"{locked // 1024} MiB locked")
-    advice = "Run systemctl start clusterd, or grant CAP_IPC_LOCK"
-    return warning("not locked: if the daemon is swapped out, it may respond too late", advice)
+    return warning("not locked: if the daemon is swapped out, it may respond too late", _grant(facts, "CAP_IPC_LOCK"))
+
+
+def _grant(facts: NodeFacts, capability: str) -> str:
+    """Return how the running daemon gets a capability that it lacks."""
+    if facts.lab:
+        return "A lab has this right only if root creates it"
+    with contextlib.suppress(OSError):
+        if "/clusterd.service" in Path(f"/proc/{facts.pid}/cgroup").read_text():
+            return f"Grant {capability} to the unit (for a container, on its host). Then: clusterctl restart"
+    return f"As root: kill {facts.pid}, then clusterctl start. In a container, its host must grant {capability}"

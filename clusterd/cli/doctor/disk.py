@@ -17,8 +17,6 @@ _GOOD = 0.010  # longest acceptable fsync, in seconds
 _RECENT = 7 * 86400.0  # maximum age in seconds of the quarantined files to report
 _OVERDUE = 2 * 86400.0  # age in seconds of the last read of the store, which should be daily
 _DEEP = "clusterctl doctor --deep"
-_INTENDED = "before "
-"""Prefix of the reason for an intended quarantine, such as `before this host joined the cluster prod`."""
 
 
 def store(facts: NodeFacts) -> Finding:
@@ -98,7 +96,7 @@ def quarantine(facts: NodeFacts) -> Finding:
     if (found := facts.query("discarded")) is None:
         return skipped(facts.query_error)
     since = time.time() - _RECENT
-    lost = [one for one in found["discarded"] if one["time"] > since and not one["reason"].startswith(_INTENDED)]
+    lost = [one for one in found["discarded"] if one["time"] > since and not one.get("planned")]
     if not lost:
         return ok("no writes were quarantined in the last 7 days")
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(lost[-1]["time"]))

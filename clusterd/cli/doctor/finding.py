@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem
 
 State = Literal["ok", "warning", "problem"]
-SKIPPED = "skipped: "
-"""Precedes the reason in the message of a check that was skipped."""
 
 
 class Finding(NamedTuple):
@@ -22,6 +20,7 @@ class Finding(NamedTuple):
     advice:  a command or an instruction that fixes the problem, or "" if there is nothing to do.
     code:    that of a problem in docs/problems.md; "" if the check's name says what kind of problem it is.
     since:   Unix time at which the problem began, if known.
+    skipped: why the check was skipped, or "".
     """
 
     state: State | None
@@ -29,6 +28,7 @@ class Finding(NamedTuple):
     advice: str = ""
     code: str = ""
     since: float | None = None
+    skipped: str = ""
 
 
 def reported(one: Problem) -> Finding:
@@ -50,4 +50,4 @@ def problem(message: str, advice: str) -> Finding:
 
 
 def skipped(reason: str, advice: str = "") -> Finding:
-    return Finding(None, f"{SKIPPED}{reason}", advice)
+    return Finding(None, f"skipped: {reason}", advice, skipped=reason)

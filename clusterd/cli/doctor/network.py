@@ -12,6 +12,7 @@ from types import MappingProxyType
 from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
+from clusterd.control.hints import after_quorum
 from clusterd.firewall.packet_filter import Fate, Packet, PacketFilter
 from clusterd.host import interfaces, sockets
 
@@ -47,7 +48,9 @@ def ports(facts: NodeFacts) -> Finding:
         owners = sockets.socket_owners(inodes) if inodes else {}
         if inodes and facts.pid not in owners and (owners or facts.status is None):
             user = ", ".join(f"{printable(name)} (pid {pid})" for pid, name in owners.items()) or "another program"
-            advice = f"Stop that program, or run `clusterctl link change {link} --port N`"
+            advice = "Stop that program"
+            if facts.status is not None and facts.status["quorum"]["quorate"]:
+                advice += f", or run `clusterctl link change {link} --port N`"
             return problem(f"link {link}: UDP port {port} of {address} is used by {user}", advice)
         if not inodes and facts.status is not None:
             why = next((p["reason"] for p in facts.links if p["link"] == link and p["state"] == "disabled"), None)
@@ -154,7 +157,7 @@ def allow_ports(ports: list[str], chain: str, inward: bool, ufw: bool, protocol:
     """
     if ufw and chain.startswith("ip"):
         return f"ufw prepend allow {'' if inward else 'out '}{','.join(ports)}/{protocol}"
-    if chain.startswith("inet firewalld ") and inward:
+    if chain.startswith("inet firewalld ") and inward:  # fixed format
         added = " ".join(f"--add-port={port}/{protocol}" for port in ports)
         return f"firewall-cmd --permanent {added} && firewall-cmd --reload"
     wanted = f"{{ {', '.join(ports)} }}" if len(ports) > 1 else ports[0]
@@ -166,11 +169,13 @@ def shared_interfaces(facts: NodeFacts) -> Finding:
     if facts.config is None:
         return skipped("no valid configuration")
     own = _own_links(facts)
+    links = facts.config.transport.links
+    if len(links) < 2:
+        command = f"clusterctl link add {0 if 1 in links else 1} --network CIDR"
+        advice = after_quorum(f"To survive a link failure, add a link on another network: {command}", facts.status)
+        return warning("there is only one link", advice)
     if len(own) < 2:
-        return warning(
-            "there is only one link",
-            "To survive a link failure, add a link on another network: clusterctl link add 1 --network CIDR",
-        )
+        return skipped("this node's addresses are unknown")
     try:
         names = {each.ip.partition("%")[0]: each.interface for each in interfaces.list_addresses()}
     except OSError as error:

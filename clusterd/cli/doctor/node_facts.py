@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.context import CommandContext, is_missing
-from clusterd.client.errors import ClientError
+from clusterd.cli.hints import hint_for
+from clusterd.client.errors import ClientError, NoDaemon
 from clusterd.host import owner
 from clusterd.host.extensions import full_status
 
@@ -30,6 +31,7 @@ class NodeFacts:
     query_error:   the message of the last failed query, or "".
     query_hint:    the hint of the last failed query, or "".
     verify_error:  why `verify_store` has failed, or "".
+    is_hung:       True if the daemon has its socket open, but did not answer the last failed query.
     """
 
     def __init__(self, context: CommandContext) -> None:
@@ -38,6 +40,7 @@ class NodeFacts:
         self.query_error = ""
         self.query_hint = ""
         self.verify_error = ""
+        self.is_hung = False
 
     # -- the daemon ------------------------------------------------------------------------------------------
 
@@ -59,7 +62,8 @@ class NodeFacts:
             with self._context.client() as client:
                 return ask(client)
         except ClientError as error:
-            self.query_error, self.query_hint = error.message, self._context.hint_for(error)
+            self.query_error, self.query_hint = error.message, hint_for(self._context, error)
+            self.is_hung = isinstance(error, NoDaemon) and error.reason == "silent"
             return None
 
     @cached_property

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from clusterd.cli.doctor.finding import Finding, ok, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.control.hints import after_quorum
 
 
 def join_password(facts: NodeFacts) -> Finding:
@@ -27,5 +28,6 @@ def join_password(facts: NodeFacts) -> Finding:
         return skipped(error.message)
     if not password.was_checked(file):
         text = "the password for adding nodes was set by an older version, which accepted weak ones"
-        return warning(text, "Run `clusterctl password` to set a new one, or add --remove to use only one-time tokens")
+        advice = "Run `clusterctl password` to set a new one, or add --remove to use only one-time tokens"
+        return warning(text, after_quorum(advice, facts.status))
     return ok("the password for adding nodes is not easy to guess")

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.cli.doctor.finding import SKIPPED, Finding
+from clusterd.cli.doctor.finding import Finding
 from clusterd.cli.output import format_since
 from clusterd.handlers.problems import CHECK_TITLES
 
@@ -32,6 +32,5 @@ def _join_skipped(rows: list[tuple[str, Finding]]) -> list[tuple[str, Finding]]:
             titles.setdefault(found, []).append(title)
     joined = {found: names for found, names in titles.items() if len(names) > 1}
     return [row for row in rows if row[1] not in joined] + [
-        ("skipped", found._replace(message=f"{found.message.removeprefix(SKIPPED)}: {', '.join(names)}"))
-        for found, names in joined.items()
+        ("skipped", found._replace(message=f"{found.skipped}: {', '.join(names)}")) for found, names in joined.items()
     ]

@@ -11,6 +11,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, network, password, services
 from clusterd.cli.doctor.finding import Finding, problem, reported
 from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.cli.hints import adapt_commands
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -64,7 +65,7 @@ def run(context: CommandContext) -> int:
     def human() -> RenderableType:
         from clusterd.cli.doctor.render import findings
 
-        return findings(found)
+        return findings((name, one._replace(advice=adapt_commands(context, one.advice))) for name, one in found)
 
     context.print_answer({"checks": rows}, human)
     return int(any(one.state == "problem" for _, one in found))
@@ -80,6 +81,7 @@ def _to_row(name: str, found: Finding) -> dict[str, object]:
         "advice": found.advice or None,
         "code": code if found.state in ("warning", "problem") else None,
         "since": found.since,
+        "skipped": found.skipped or None,
     }
 
 

@@ -38,6 +38,8 @@ def mount(facts: NodeFacts) -> Finding:
 
 def web(facts: NodeFacts) -> Finding:
     """Check that clusterd-web is listening on its port and is not running as root."""
+    from clusterd.setup.processes.install import is_packaged
+
     if reason := _reason_to_skip(facts):
         return skipped(reason)
     port = proxmox.web_port()
@@ -55,7 +57,8 @@ def web(facts: NodeFacts) -> Finding:
         names = printable(", ".join(sorted(set(owners.values()))))
         return warning(f"{names} uses TCP port {port}: {_NO_JOINS}", "Stop that program, then run `clusterctl start`")
     if user == 0:
-        return warning("runs as root", "clusterctl install && clusterctl stop && clusterctl start")
+        install = "apt install --reinstall clusterd" if is_packaged() else "clusterctl install"
+        return warning("runs as root", f"{install} && clusterctl stop && clusterctl start")
     return ok(f"listens on TCP port {port}")
 
 

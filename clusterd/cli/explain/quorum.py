@@ -235,8 +235,8 @@ class QuorumReport:
         if other == one:
             return f"two with {_votes(one[0])}" if self._votes_differ else "any two others"
         if other is not None:
-            second = self._describe(kinds, other)
-            return f"{self._describe(kinds, one)} and {'another' if second == 'any other' else second}"
+            is_any = len(kinds[other]) > 1 and not self._votes_differ
+            return f"{self._describe(kinds, one)} and {'another' if is_any else self._describe(kinds, other)}"
         if len(kinds[one]) == 1:
             return self._name(kinds[one][0])
         return f"one with {_votes(one[0])}" if self._votes_differ else "any other"

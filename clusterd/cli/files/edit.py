@@ -16,6 +16,7 @@ from clusterd.cli.files.files import written_line
 from clusterd.cli.output import print_error, printable
 from clusterd.cli.steps import is_interactive
 from clusterd.client import Conflict, NoQuorum, NotFound
+from clusterd.control.codes import USUAL_HINTS
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -85,7 +86,7 @@ def _check_writable(client: Client) -> None:
     store = client.status()["store"]
     if not store["writable"]:
         reason = f"files are read-only now: {store['reason']}"
-        raise NoQuorum(reason, "nothing was changed; for details, run `clusterctl status`", node.node_id)
+        raise NoQuorum(reason, USUAL_HINTS["no_quorum"], node.node_id)
 
 
 def _read(client: Client, path: str) -> Version:

@@ -137,9 +137,9 @@ def _signal_nodes(context: CommandContext, action: Any, result: str) -> int:
 
     def human() -> str:
         lines = [
-            f"{layout.describe(record['id']).removeprefix('the ')} {result} (pid {record['pid']})"
+            f"{layout.describe(record['id'], article='')} {result} (pid {record['pid']})"
             if record["pid"]
-            else f"{layout.describe(record['id']).removeprefix('the ')} was not running"
+            else f"{layout.describe(record['id'], article='')} was not running"
             for record in records
         ]
         return "\n".join(lines)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.steps import prompt_secret, read_secret
 from clusterd.client import Client, NoDaemon, UsageError
-from clusterd.client.errors import RUNNING, Failed
+from clusterd.client.errors import Failed
 from clusterd.host import interfaces
 from clusterd.host.deadlines import look_up
 from clusterd.netcheck import findings as verdict
@@ -51,8 +51,8 @@ def check(context: CommandContext) -> int:
             nodes = client.nodes()["nodes"]
             own = _own_addresses(client)
     except NoDaemon as error:
-        if error.hint == RUNNING:
-            error.hint = f"{RUNNING} To measure without a cluster, run {_LISTEN_THERE} on the other host"
+        if error.reason == "not_started":
+            error.add_note(f"To measure without a cluster, run {_LISTEN_THERE} on the other host")
         raise
     if not rows:
         text = "this cluster has no other nodes"

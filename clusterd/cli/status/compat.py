@@ -56,14 +56,14 @@ def find_problems(answer: Programs, own_host: bool) -> Iterator[Problem]:
     latest = {(one["service"], one["name"], one["uid"]): one for one in answer["refused"]}
     known: set[str] = set()  # one command admits all programs of a user
     for key, one in latest.items():
-        reason, _, fix = one["reason"].partition("; to grant it, run ")
+        fix = one.get("fix")
         if key not in connected and time.time() - one["time"] < _RECENT and fix not in known:
             known.update(filter(None, [fix]))
             who = f"{one['name']} (pid {one['pid']}, uid {one['uid']})"
-            verb, _, cause = reason.partition(": ")  # refused or disconnected
+            verb, cause = one.get("outcome", "turned away"), one.get("cause", one["reason"])
             yield _warning(
                 f"{one['service']} {verb} {who}: {cause}",
-                fix.strip("`") or None,
+                fix,
                 code="program_refused",
                 since=one["time"],
             )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error, printable
 from clusterd.client import Client, Missed, NoDaemon, Timeout
-from clusterd.client.protocol import BUSY, DEFAULT_TIMEOUT
+from clusterd.client.protocol import DEFAULT_TIMEOUT
 from clusterd.control.codes import EXIT_STATUS, KEPT_EVENTS
 from clusterd.host.extensions import full_status
 
@@ -27,7 +27,10 @@ def status(context: CommandContext) -> int:
 
     def human() -> Any:
         from clusterd.cli import render
+        from clusterd.cli.hints import adapt_commands
 
+        for one in answer.get("problems", ()):
+            one["fix"] = one["fix"] and adapt_commands(context, one["fix"])
         return render.status(answer)
 
     context.print_answer(answer, human)
@@ -131,7 +134,9 @@ def wait_quorum(context: CommandContext) -> int:
                 return 0
             reason = verdict["reason"]
         except NoDaemon as error:
-            if not reason or error.hint != BUSY or left >= DEFAULT_TIMEOUT:  # the last attempt may have been too short
+            if (
+                not reason or error.reason != "silent" or left >= DEFAULT_TIMEOUT
+            ):  # the last attempt may have been too short
                 reason = error.message
         time.sleep(max(0.0, min(_POLL_INTERVAL, deadline - time.monotonic())))
     raise Timeout(f"not quorate within {context['timeout']:g} s: {reason}")

@@ -29,6 +29,7 @@ from transport.io.failures import log_failure
 MAX_CONNECTIONS = 1024
 MAX_OF_USER = 256
 """The connections of one user other than root. Each can lock 3 MiB of memory, and root's programs must find room."""
+_CAUSES = {errno.EACCES: "no permission", errno.EMFILE: "too many programs are connected"}
 _REPEAT = 3600.0
 """Seconds after which the same line is logged again."""
 _MAX_LINES = 256
@@ -112,7 +113,7 @@ class IpcServer:
         if not error and self._is_full(request.credentials.uid):
             error = errno.EMFILE
         if error and error != errno.EAGAIN:
-            self.report(request, f"refused: {self._services.explain(error, request.service, request.credentials)}")
+            self.report(request, "refused", _CAUSES.get(error) or os.strerror(error), denied=error == errno.EACCES)
         return Answer(Kind.RESULT, request.number, error, service.max_message)
 
     def _is_full(self, user: int) -> bool:
@@ -130,7 +131,7 @@ class IpcServer:
                 del self._services.connections[connection]
                 self._services.closed[request.service] += 1
             if reason:
-                self.report(request, f"disconnected: {reason}")
+                self.report(request, "disconnected", reason)
             on_closed()
 
         try:
@@ -144,13 +145,13 @@ class IpcServer:
                 self._budget,
                 self._defer,
                 self._log,
-                lambda reason: self.report(request, f"refused: {reason}"),
+                lambda reason: self.report(request, "refused", reason),
                 ended,
             )
         except OSError as error:
             sock.close()
             _close(files[1:])
-            self.report(request, f"refused: {error}")
+            self.report(request, "refused", str(error))
             return None
         self._services.connections[connection] = None
         connection.start()
@@ -164,11 +165,12 @@ class IpcServer:
     def forget(self, listener: Listener) -> None:
         self._listeners.discard(listener)
 
-    def report(self, request: Request, reason: str) -> None:
+    def report(self, request: Request, outcome: str, cause: str, denied: bool = False) -> None:
         """Store why a program was refused or disconnected, and log it unless it was logged recently."""
         now, process = time.time(), request.credentials
-        self._services.refusals.append(Refusal(now, request.service, process, request.name, reason))
-        key = request.service, process.uid, request.name, reason
+        refusal = Refusal(now, request.service, process, request.name, outcome, cause, denied)
+        self._services.refusals.append(refusal)
+        key = request.service, process.uid, request.name, refusal.reason
         if now - self._logged.get(key, 0.0) >= _REPEAT:
             self._logged = {each: at for each, at in self._logged.items() if now - at < _REPEAT}
             if process.uid and sum(each[1] == process.uid for each in self._logged) >= _MAX_LINES_OF_USER:
@@ -177,7 +179,7 @@ class IpcServer:
                 self._logged.clear()
             self._logged[key] = now
             who = f"{request.name} (pid {process.pid}, uid {process.uid}, gid {process.gid})"
-            self._log.warning(f"{request.service}: {who} {reason}")
+            self._log.warning(f"{request.service}: {who} {refusal.reason}")
 
 
 class Listener:
@@ -220,7 +222,7 @@ class Listener:
                     connection = self._server.serve(request, files, lambda: self._on_closed(number))
                 else:  # the kernel passes only as many as the limit permits
                     _close(files)
-                    self._server.report(request, "refused: clusterd has too many open files")
+                    self._server.report(request, "refused", "clusterd has too many open files")
                 if connection is None:
                     self._on_closed(number)
                 elif not connection.closed:

@@ -87,7 +87,7 @@ VERSION_9 = Layout(
 def installed_layout() -> Layout:
     """Return the layout that the installed version of Proxmox VE reads."""
     try:
-        found = re.search(r"sub version \{\s*return '(\d+)", PROXMOX_VERSION.read_text())
+        found = re.search(r"sub version \{\s*return '(\d+)", PROXMOX_VERSION.read_text())  # fixed format
     except OSError:
         found = None
     return VERSION_9 if found is not None and int(found[1]) >= 9 else VERSION_8
@@ -173,13 +173,13 @@ class RrdFiles:
                     continue
                 update = f"UPDATE {sample.file} {sample.values}"
                 answer = await ask(update)
-                if answer.startswith("-1 No such file"):
+                if answer.startswith("-1 No such file"):  # fixed format
                     _create_directory((DIRECTORY / sample.file).parent)
                     definitions = self._layout.definitions(sample.kind)
                     await ask(f"CREATE {sample.file} -s {_STEP} -b {sample.time - _STEP} -O {definitions}")
                     answer = await ask(update)
                 # After a restart, the last samples are already in the files.
-                if not answer.startswith(("0", "-1 illegal attempt to update")):
+                if not answer.startswith(("0", "-1 illegal attempt to update")):  # fixed format
                     problem = f"{sample.file}: {answer or 'rrdcached has closed the connection'}"
         finally:
             writer.close()

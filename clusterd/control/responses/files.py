@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any, Literal, NotRequired
 
 from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
@@ -176,6 +176,7 @@ class SetAside(TypedDict):
     entries:   the number of entries in a tree, or of writes in a log tail.
     kind:      tail (the last writes of a log), store (a whole tree) or damaged.
     reason:    why the data was quarantined, in one sentence.
+    planned:   True if an operator gave the data up, for example by joining a cluster. Older daemons omit it.
     """
 
     time: float
@@ -185,6 +186,7 @@ class SetAside(TypedDict):
     file: str
     kind: str
     reason: str
+    planned: NotRequired[bool]
 
 
 class Discarded(TypedDict):

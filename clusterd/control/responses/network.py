@@ -35,6 +35,7 @@ class ProbeRow(TypedDict):
     trains_there:   whether datagrams reached the peer that were passed to the kernel in one call, as data is. Packet
                     filters see them as one long packet. None if unknown. Older versions omit this key.
     trains_back:    the same for datagrams from the peer. None also if an older version runs there.
+    too_old:        present and True if the path is unmeasured because of the version that runs there.
     """
 
     name: str
@@ -53,6 +54,7 @@ class ProbeRow(TypedDict):
     mtu_there: int | None
     mtu_back: int | None
     mtu_wanted: int
+    too_old: NotRequired[bool]
     trains_there: NotRequired[bool | None]
     trains_back: NotRequired[bool | None]
 

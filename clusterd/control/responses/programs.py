@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
+from typing import NotRequired  # pydantic requires this TypedDict before Python 3.12
+
+from typing_extensions import TypedDict
 
 
 class ConnectedProgram(TypedDict):
@@ -26,9 +28,11 @@ class ConnectedProgram(TypedDict):
 class RefusedProgram(TypedDict):
     """A program that was refused or disconnected.
 
-    reason: begins with `refused: ` or `disconnected: `, and ends with the command that admits the program if there is
-            one.
-    time:   Unix time.
+    reason:  the next three in one sentence. Older daemons omit them.
+    outcome: refused or disconnected.
+    cause:   why.
+    fix:     the command that admits the program; None if there is none.
+    time:    Unix time.
     """
 
     service: str
@@ -37,6 +41,9 @@ class RefusedProgram(TypedDict):
     uid: int
     gid: int
     reason: str
+    outcome: NotRequired[str]
+    cause: NotRequired[str]
+    fix: NotRequired[str | None]
     time: float
 
 

@@ -267,6 +267,7 @@ class Problem(TypedDict):
     code:  the kind of problem, for programs. Texts change between versions; codes do not.
     since: Unix time at which the problem began.
     guest: the guest that has the problem, if any.
+    cause: the end of `text`, if several nodes can share it; their problems are then listed as one.
     """
 
     severity: Literal["error", "warning"]
@@ -277,6 +278,7 @@ class Problem(TypedDict):
     code: str
     since: float
     guest: NotRequired[int]
+    cause: NotRequired[str]
 
 
 class MayFail(TypedDict):

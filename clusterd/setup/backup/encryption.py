@@ -115,6 +115,6 @@ def _decrypt(data: bytes, keys: list[Any], wrong: str) -> bytes:
 
 def _explain(error: Exception, wrong: str) -> Denied | Failed:
     """Return the error to raise. Only the library's texts tell a wrong key from a damaged file."""
-    if str(error) in ("No matching keys found", "Decryption failed"):
+    if str(error) in ("No matching keys found", "Decryption failed"):  # fixed format
         return Denied(wrong, "nothing was changed")
     return Failed("the backup is damaged or incomplete", "nothing was changed; use another backup")

@@ -105,5 +105,6 @@ def write(text: bytes) -> None:
 def read_members() -> tuple[bool, set[NodeId]]:
     """Return True if corosync is quorate, and the nodes in its membership. Without a reply, there are none."""
     output = programs.read_output("corosync-quorumtool", "-si")
+    # fixed format
     members = re.findall(r"^ *(\d+) +\d+ .*$", output.partition("Membership information")[2], re.MULTILINE)
     return bool(re.search(r"^Quorate: +Yes", output, re.MULTILINE)), {int(node) for node in members}

@@ -141,9 +141,14 @@ def list_installed(target: InstallTarget) -> dict[str, str]:
     return found
 
 
+def is_packaged() -> bool:
+    """Return True if a Debian package has installed this program."""
+    return Path(sys.prefix).is_relative_to(PACKAGED) and DPKG_FILES.exists()
+
+
 def refuse_package(target: InstallTarget) -> None:
     """Raise UsageError if a Debian package has installed this program, because apt manages its files."""
-    if not target.staging and Path(sys.prefix).is_relative_to(PACKAGED) and DPKG_FILES.exists():
+    if not target.staging and is_packaged():
         raise UsageError("clusterd was installed as a Debian package", "use apt install, upgrade or remove clusterd")
 
 

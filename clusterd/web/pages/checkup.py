@@ -18,7 +18,6 @@ from clusterd.web.commands import Commands, read_answer
 from clusterd.web.pages.change import caller_of
 
 _ORDER = {"problem": 0, "warning": 1, "ok": 2}
-_SKIPPED = "skipped: "
 
 
 class CheckPages:
@@ -49,5 +48,5 @@ def _group_skipped(checks: Sequence[Mapping[str, Any]]) -> dict[str, list[str]]:
     groups: dict[str, list[str]] = {}
     for one in checks:
         if one["state"] is None:
-            groups.setdefault(one["message"].removeprefix(_SKIPPED), []).append(one["name"])
+            groups.setdefault(one["skipped"], []).append(one["name"])
     return groups

@@ -57,13 +57,13 @@ async function refresh() {
   if (wanted) refresh();
 }
 
+let asOf = output?.textContent;
+
 function showLive(live) {
   const time = new Date().toLocaleTimeString("en-GB");
   document.documentElement.classList.toggle("stale", !live);
-  if (live) output.textContent = `live, as of ${time}`;
-  else if (!output.textContent.includes("does not answer")) {
-    output.textContent = `${output.textContent.replace("live, ", "")}: this node does not answer, trying again. If it has a new certificate, reload this page`;
-  }
+  if (live) asOf = `as of ${time}`;
+  output.textContent = live ? `live, ${asOf}` : `${asOf}: this node does not answer, trying again. If it has a new certificate, reload this page`;
 }
 
 function onMessage(message) {

@@ -12,7 +12,8 @@ from clusterd.control.responses.programs import Programs
 from tests.clusterd.cli.conftest import Ctl, shaped
 from tests.clusterd.conftest import ServedNode
 
-REASON = "refused: no permission; to grant it, run `printf 'uidgid {}' >/etc/corosync/uidgid.d/101`"
+FIX = "printf 'uidgid {}' >/etc/corosync/uidgid.d/101"
+WHY = {"reason": "any words", "outcome": "refused", "cause": "no permission", "fix": FIX}
 
 
 def connected(service: str, name: str, pid: int, group: str = "") -> Any:
@@ -22,7 +23,7 @@ def connected(service: str, name: str, pid: int, group: str = "") -> Any:
 
 def refused(name: str, age: float = 1.0) -> Any:
     at = time.time() - age
-    return {"service": "cpg", "name": name, "pid": 9, "uid": 101, "gid": 101, "reason": REASON, "time": at}
+    return {"service": "cpg", "name": name, "pid": 9, "uid": 101, "gid": 101, **WHY, "time": at}
 
 
 def test_a_program_is_one_row(ctl: Ctl, node: ServedNode):

@@ -15,11 +15,10 @@ import pytest
 
 from clusterd.admission.password import password_file
 from clusterd.cli.context import CommandContext
-from clusterd.cli.doctor import certificates, configuration, daemon, disk, network, password, run, services
+from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, network, password, run, services
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.doctor.run import CHECKS
 from clusterd.client import NotFound
-from clusterd.client.protocol import BUSY
 from clusterd.config import authkey
 from clusterd.host import sockets
 from clusterd.mount import mounting
@@ -59,7 +58,9 @@ def test_every_check_reports_on_an_empty_host(
     run = ctl("doctor", "--json")
     assert run.status == 1
     assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS]
-    assert all(set(row) == {"name", "state", "message", "advice", "code", "since"} for row in run.json["checks"])
+    assert all(
+        set(row) == {"name", "state", "message", "advice", "code", "since", "skipped"} for row in run.json["checks"]
+    )
     assert (run.json["checks"][0]["state"], run.json["checks"][0]["code"]) == ("problem", "doctor_daemon")
     assert run.json["checks"][0]["advice"] == "Create or join a cluster first: see configuration"
     text = ctl("doctor")
@@ -87,7 +88,7 @@ def test_the_daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(service, "has_systemd", lambda: False)
     (tmp_path / "clusterd.log").write_bytes(b"x" * 100_000 + b"\ncannot start: \xff no such address\n")
     assert "; last log line: cannot start: " in daemon.running(patient(tmp_path, running=False)).message
-    hangs = daemon.running(patient(tmp_path, running=False, query_error="no answer", query_hint=BUSY))
+    hangs = daemon.running(patient(tmp_path, running=False, query_error="no answer", is_hung=True))
     assert hangs.advice == "The daemon may be hung. To restart it: clusterctl stop && clusterctl start"
 
 
@@ -314,17 +315,33 @@ def test_last_read_of_the_store(tmp_path: Path, age: float, damage: str | None, 
     assert disk.store(patient(tmp_path, status=status)).state == state
 
 
+@pytest.mark.parametrize("nodes, state", [(1, None), (2, "warning"), (3, None)])
+def test_only_two_nodes_need_an_arbiter(tmp_path: Path, nodes: int, state: str | None):
+    status = FakeBackend().status()
+    del status["nodes"][nodes:]
+    assert arbiter.arbiter(patient(tmp_path, status=status)).state == state
+
+
+def test_a_daemon_with_a_wrong_configuration_cannot_simply_be_started(tmp_path: Path):
+    assert daemon.running(patient(tmp_path, "totem {", running=False)).advice.startswith("Correct the configuration")
+
+
+def test_a_running_daemon_is_not_started_again_to_gain_rights(tmp_path: Path):
+    """It would only fail on the ports of the first one."""
+    assert daemon.memory(patient(tmp_path)).advice.startswith(f"As root: kill {os.getpid()}, then clusterctl start")
+
+
 def test_quarantined_writes(tmp_path: Path):
     """Only writes that lost a merge are reported, for a week. Files that were replaced when the host joined a
     cluster were given up deliberately."""
 
-    def found(age: float, reason: str) -> str:
-        kept = {"id": "a1", "time": time.time() - age, "kind": "tail", "reason": reason}
+    def found(age: float, planned: bool) -> str:
+        kept = {"id": "a1", "time": time.time() - age, "kind": "tail", "planned": planned}
         return disk.quarantine(patient(tmp_path, query=lambda _: {"discarded": [kept]})).state
 
-    assert found(60.0, "a merge") == "warning"
-    assert found(8 * 86400.0, "a merge") == "ok"
-    assert found(60.0, "before this host joined the cluster prod") == "ok"
+    assert found(60.0, False) == "warning"
+    assert found(8 * 86400.0, False) == "ok"
+    assert found(60.0, True) == "ok"
 
 
 def test_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

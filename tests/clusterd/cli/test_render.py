@@ -100,9 +100,9 @@ def test_status_in_local_mode():
 def test_status_with_unconfirmed_change():
     """An unconfirmed change has its own line. Answers of older daemons lack this field."""
     answer = FakeBackend().status()
-    missing = ["n3 is not back", "link 1 to n2 is down"]
+    missing = ["no contact with n3", "link 1 to n2 is down"]
     answer["cluster"]["trial"] = {"until": answer["time"] + 43.2, "missing": missing}
-    shown = "43 s left: n3 is not back; link 1 to n2"
+    shown = "43 s left: no contact with n3; link 1 to n2"
     assert in_order(drawn(render.status(answer)), "Config Version:", "Unconfirmed:", shown, "Transport:")
     answer["cluster"]["trial"] = {"until": answer["time"] - 1.0, "missing": []}
     assert "rolling back" in drawn(render.status(answer))

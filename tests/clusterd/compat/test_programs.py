@@ -114,8 +114,9 @@ def test_a_refusal_is_outdated_when_its_user_is_admitted():
     programs = CompatServices(cast(Any, None), cast(Any, None), ListLog())
     programs.services["cpg"] = cast(Any, programs)  # its `check_access` is that of all services of corosync
     user = Credentials(pid=7, uid=108, gid=113)
-    reasons = [f"refused: {programs.explain(errno.EACCES, 'cpg', user)}", "disconnected: internal error"]
-    programs.refusals.extend(Refusal(1.0, "cpg", user, "attrd", reason) for reason in reasons)
+    programs.refusals.append(Refusal(1.0, "cpg", user, "attrd", "refused", "no permission", denied=True))
+    programs.refusals.append(Refusal(1.0, "cpg", user, "attrd", "disconnected", "internal error"))
+    reasons = [f"refused: no permission; to grant it, run `{programs.refusals[0].fix}`", "disconnected: internal error"]
     assert [one["reason"] for one in programs.describe()["refused"]] == reasons
     programs.allows = lambda credentials: credentials == user
     assert [one["reason"] for one in programs.describe()["refused"]] == reasons[1:]

@@ -133,3 +133,11 @@ def test_a_change_to_a_time_that_would_stop_the_cluster_is_refused(totem: str, r
     usual, long = config_of(three()).transport, config_of(three(f"totem {{\n {totem}\n}}\n")).transport
     assert excessive_times(usual, long) == ([reason] if reason else [])
     assert excessive_times(long, long) == excessive_times(long, usual) == []
+
+
+def test_a_link_is_one_entry_of_the_summary():
+    linked = BASE + nodelist(*(node(number, f"ring2_addr: 10.2.0.{number}") for number in (1, 2, 3)))
+    added = compare_configs(config_of(three()), config_of(next_version(linked) + "system {\n sched_rr: no\n}\n"))
+    assert added.summary == ("link 2 added (n1 10.2.0.1, n2 10.2.0.2, n3 10.2.0.3)", "system.sched_rr: (not set) -> no")
+    assert len(added.changed) == len(added.paths) == 4
+    assert compare_configs(config_of(linked), config_of(next_version(three()))).summary == ("link 2 removed",)

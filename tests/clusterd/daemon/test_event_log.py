@@ -47,7 +47,7 @@ class Told:
             for link in (0, 1)
         ]
         self.history = ClusterLog()
-        self.trial = SimpleNamespace(is_open=False, missing=lambda: ("hp3 is not back",))
+        self.trial = SimpleNamespace(is_open=False, missing=lambda: ("no contact with hp3",))
         config = SimpleNamespace(me=1, votes={1: 1, 2: 1, 3: 1}, name_of="hp{}".format, config_version=2)
         node: Any = SimpleNamespace(
             me=1,
@@ -282,7 +282,7 @@ def test_a_change_that_is_confirmed_soon_has_no_line_about_its_rollback(reported
     reported.teller.on_trial(TrialStarted(2, 60))
     reported.time_passes()
     assert reported.log.said == [
-        "config: version 2 will be rolled back in 54 s: not confirmed by all nodes: hp3 is not back"
+        "config: version 2 will be rolled back in 54 s: not confirmed by all nodes: no contact with hp3"
     ]
 
 
@@ -295,9 +295,9 @@ def test_only_the_result_of_a_key_rotation_is_logged(reported: Told):
 
 def test_an_automatic_rollback_is_in_the_history_once(reported: Told):
     """The lowest-numbered member reports it. The command that made the change may have been interrupted."""
-    ended = TrialEnded(5, False, ("hp3 is not back",), now=6, back=True, before=4, seconds=60)
+    ended = TrialEnded(5, False, ("no contact with hp3",), now=6, back=True, before=4, seconds=60)
     reported.ring(hp1=1, hp2=1)
     reported.teller.on_trial(ended)
     reported.teller.on_trial(replace(ended, reasons=()))  # by an administrator, whose command reports it
     texts = [entry.text for _, entry in reported.history.newest()]
-    assert texts == ["configuration version 5 was rolled back on all nodes: hp3 is not back"]
+    assert texts == ["configuration version 5 was rolled back on all nodes: no contact with hp3"]

@@ -114,11 +114,11 @@ async def test_a_renewal_waits_for_quorum(monkeypatch: pytest.MonkeyPatch):
 
 async def test_the_reason_of_a_failed_renewal_is_reported_without_advice(monkeypatch: pytest.MonkeyPatch):
     """The problem has its own advice. A long one from the command would be cut off in the middle of a command."""
-    line = "clusterctl: nodes/n1: quorum was lost (run `clusterctl fs outcome 20-1` before retrying)"
+    line = '{"error": {"message": "nodes/n1: quorum was lost", "hint": "run `clusterctl fs outcome 20-1`"}}'
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
-    command = ["sh", "-c", 'echo "$0" >&2; exit 1', line]
-    monkeypatch.setattr(periodic, "_start", lambda _: subprocess.Popen(command, stderr=subprocess.PIPE))
+    command = ["sh", "-c", 'echo "$0"; exit 1', line]
+    monkeypatch.setattr(periodic, "_start", lambda _: subprocess.Popen(command, stdout=subprocess.PIPE))
     seen = started([], certificates=True, reports=(reports := {}))
     try:
         await wait_until_async(lambda: "certificates" in reports)

@@ -107,7 +107,7 @@ def path_to_n3(code: PathCode, reason: str) -> PathRow:
     "code, text, fix",
     [
         (PathCode.REFUSED, "n3 answers, but clusterd is not running there", "on n3: clusterctl start"),
-        (PathCode.SILENT, "n3 is offline: any words", "Switch it on; if it is on, on n3: clusterctl doctor"),
+        (PathCode.SILENT, "n3 is offline: any words", "Switch it on, or if it is running, on n3: clusterctl doctor"),
         (PathCode.ONE_WAY, "n3 is offline: n3 does not receive n1's packets on link 0", "on n3: clusterctl doctor"),
         (PathCode.WRONG_KEY, "n3 is offline: n3 and n1 use different cluster keys", "Copy authkey from a member"),
     ],
@@ -153,6 +153,15 @@ def test_states_of_this_node(part: str, values: dict[str, Any], text: str):
     assert texts(problems.quorum_problems(status, {})) == [text]
 
 
+@pytest.mark.parametrize("quorate, start", [(True, "clusterctl updatecerts"), (False, "First restore the quorum")])
+def test_a_fix_that_needs_quorum_says_so(quorate: bool, start: str):
+    backend = FakeBackend()
+    backend.quorate = quorate
+    found = [problems.certificate_problem(1, "n1", "timeout"), problems.identity_problem(1, "n1")]
+    changes, local = (one["fix"] or "" for one in problems.postpone_fixes(found, backend.status()))
+    assert changes.removeprefix("on n1: ").startswith(start) and local == "on the clone: clusterctl stop"
+
+
 def test_node_without_its_address():
     """The other nodes are not to blame. A clone with a new address is in this state, for example."""
     memory = MemoryCluster(2)
@@ -188,9 +197,9 @@ def test_machine_whose_identity_another_one_uses():
 
 def test_unconfirmed_change():
     status = FakeBackend().status()
-    status["cluster"]["trial"] = {"until": status["time"] + 43.2, "missing": ["n3 is not back"]}
+    status["cluster"]["trial"] = {"until": status["time"] + 43.2, "missing": ["no contact with n3"]}
     (found,) = problems.quorum_problems(status, {})
-    assert found["text"] == "configuration version 1 will be rolled back in 43 s: n3 is not back"
+    assert found["text"] == "configuration version 1 will be rolled back in 43 s: no contact with n3"
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ import pytest
 
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.netcheck.findings import Finding, join_names, judge_network, milliseconds, worst_level
-from clusterd.netcheck.messages import OLDER_VERSION
 from tests.clusterd.fake_network import row
 
 
@@ -57,7 +56,12 @@ def test_acceptable_latency_depends_on_the_number_of_nodes(latency: float, nodes
         ({"answered": 0, "state": "silent", "loss_there": 0.1, "loss_back": 1.0}, "bad", "no reply comes back", "5405"),
         ({"answered": 0, "state": "silent", "loss_there": None, "loss_back": None}, "bad", "no answer", "5405"),
         (
-            {"answered": 0, "state": "unmeasured", "reason": OLDER_VERSION},
+            {
+                "answered": 0,
+                "state": "unmeasured",
+                "reason": "an older version of clusterd runs there",
+                "too_old": True,
+            },
             "usable",
             "an older version of clusterd runs",
             "",

@@ -111,8 +111,8 @@ def test_an_unstable_path_prevents_the_confirmation() -> None:
         ring.nodes[2].set_paths({(1, 0)} if second % 2 else {(1, 0), (3, 0)}, ring.now)
         ring.run(second + 1.0)
     assert ring.seen == {1: [], 2: [], 3: []}
-    assert ring.nodes[2].missing() == ("link 0 to n3 is down",)
-    assert ring.nodes[1].missing() == ("n2: link 0 to n3 is down",)
+    assert ring.nodes[2].missing() == ("no link 0 to n3",)
+    assert ring.nodes[1].missing() == ("n2: no link 0 to n3",)
 
 
 def test_the_lowest_member_proposes_the_rollback() -> None:
@@ -123,7 +123,7 @@ def test_the_lowest_member_proposes_the_rollback() -> None:
     assert ring.seen == {1: [], 2: [], 3: []}
     ring.run(60.5)
     assert ring.seen[1] == [ProposeRollback()] and ring.seen[2] == []
-    assert ring.nodes[1].failed == ("n3 is not back",)
+    assert ring.nodes[1].failed == ("no contact with n3",)
 
 
 def test_the_next_member_also_proposes_the_rollback() -> None:

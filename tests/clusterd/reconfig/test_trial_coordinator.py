@@ -72,7 +72,7 @@ def test_a_network_that_one_node_cannot_reach_is_rolled_back() -> None:
     assert equal_except_version(memory.hosts[3].node.active_config.config.text, config_text(3))
     (ended,) = ended_trials(memory, 1)
     assert (ended.version, ended.now, ended.before, ended.back) == (2, 3, 1, True)
-    assert ended.reasons == ("n3 was not back",) and ended.seconds == 60
+    assert ended.reasons == ("no contact with n3",) and ended.seconds == 60
 
 
 def test_a_network_that_does_not_exist_is_rolled_back() -> None:
@@ -110,7 +110,7 @@ def test_a_new_link_that_does_not_come_up_is_rolled_back() -> None:
     change_config(memory, config_text(3, links=2, version=2))
     memory.run(10.0)
     missing = memory.hosts[1].node.trial_coordinator.trial.missing()
-    assert "link 1 to n2 is down" in missing
+    assert "no link 1 to n2" in missing
     memory.run(55.0)
     assert versions(memory) == [3, 3, 3] and is_whole(memory)
     assert [len(ended_trials(memory, node)) for node in (1, 2, 3)] == [1, 1, 1]
@@ -177,7 +177,7 @@ def test_a_second_change_is_refused_while_a_node_is_missing() -> None:
     change_config(memory, config_text(3, version=2, totem=SLOWER))
     memory.kill(3)
     memory.run(3.0)
-    with pytest.raises(Refused, match=r"version 2 is still unconfirmed \(n3 is not back\): try again in 5\d s"):
+    with pytest.raises(Refused, match=r"version 2 is still unconfirmed \(no contact with n3\): try again in 5\d s"):
         change_config(memory, config_text(3, version=3, totem=SLOWEST))
 
 

@@ -36,10 +36,10 @@ def test_addresses_that_do_not_work_for_one_node_are_rolled_back(tmp_path: Path)
         with cluster.client(2) as client:
             client.put("meanwhile", b"x")
         trial = cluster.status(1)["cluster"]["trial"]
-        assert trial["missing"] == ["n3 is not back"] and trial["until"] > 1e9
+        assert trial["missing"] == ["no contact with n3"] and trial["until"] > 1e9
         with cluster.client(1) as client:
             ended = client.config_confirmed()
-        assert ended == {"config_version": 3, "confirmed": False, "reasons": ["n3 was not back"]}
+        assert ended == {"config_version": 3, "confirmed": False, "reasons": ["no contact with n3"]}
 
         cluster.wait_complete()
         cluster.wait_equal()
@@ -51,7 +51,7 @@ def test_addresses_that_do_not_work_for_one_node_are_rolled_back(tmp_path: Path)
             )
         with cluster.client(3) as client:
             assert client.cat("meanwhile")["data"] == b"x"
-        line = r"version 2 rolled back after \d+ s: n3 was not back; version 3 restores version 1"
+        line = r"version 2 rolled back after \d+ s: no contact with n3; version 3 restores version 1"
         assert re.search(line, cluster.log(1))
 
 

@@ -64,11 +64,11 @@ def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     """The hint explains how to create a cluster and how to measure without one."""
     monkeypatch.delenv("CLUSTERD_SOCKET")
     monkeypatch.setattr("clusterd.cli.context.DEFAULT_SOCKET", str(tmp_path / "none"))
-    monkeypatch.setattr("clusterd.cli.context.is_missing", lambda path: True)
+    monkeypatch.setattr("clusterd.cli.hints.is_missing", lambda path: True)
     run = ctl("check-network")
     assert run.status == 3
-    hint = "this host is not in a cluster: run `clusterctl create` or `clusterctl add`"
-    assert f"({hint}. To measure without a cluster, run `clusterctl check-network --listen`" in run.err
+    assert "(this host is not in a cluster: run `clusterctl create NAME` or `clusterctl add ADDR`" in run.err
+    assert ". To measure without a cluster, run `clusterctl check-network --listen`" in run.err
 
 
 def test_measures_another_host(ctl: Ctl, node: ServedNode):

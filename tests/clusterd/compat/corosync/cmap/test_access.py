@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 from pathlib import Path
-from typing import Any, cast
 
 import pytest
 
 from clusterd.compat.corosync.cmap.access import AccessList, configured_ids
 from clusterd.compat.corosync.cmap.keys import Keys
 from clusterd.compat.corosync.cmap.values import u8, u32
-from clusterd.compat.programs import CompatServices
+from clusterd.compat.programs import Refusal
 from clusterd.compat.service import Credentials
 from tests.harness.waiting import wait_until_async
 
@@ -66,8 +64,7 @@ async def test_a_key_admits_a_user_or_group(access: AccessList, key: str):
 async def test_a_new_file_admits_a_user(access: AccessList, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """The log of a refusal contains the command that creates the file. It is read after a later refusal."""
     monkeypatch.setattr("clusterd.compat.programs.UIDGID_DIRECTORY", str(tmp_path))
-    programs = CompatServices(*[cast(Any, None)] * 3)
-    command = programs.explain(errno.EACCES, "cpg", HACLIENT).split("`")[1]
+    command = Refusal(0.0, "cpg", HACLIENT, "attrd", "refused", "no permission", denied=True).fix
     assert await (await asyncio.create_subprocess_shell(command)).wait() == 0
     access.load(b"")
     await loaded(access)

@@ -1,0 +1,40 @@
+"""Finds out whether another node can take the guest of an offline node, so that nobody is told to try in vain."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from clusterd.client import AsyncClient, ConfigRefused
+from guests.cluster import tree
+from guests.cluster.overview import read_reports
+from guests.cluster.reports import Report
+from guests.config import jobs, storage
+from guests.config.machine import parse_machine
+from guests.config.storage import Storages
+
+SHARED_FILES = storage.PATH, jobs.PATH
+
+
+def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> list[str]:
+    """Return the nodes that have all disks of a guest, or a copy of them; the newest copy first.
+
+    text:    the guest's file.
+    files:   the texts of those SHARED_FILES that exist.
+    reports: those of the nodes whose services are running.
+    """
+    targets = {job.target for job in jobs.read_jobs(files.get(jobs.PATH, "")) if job.vmid == vmid}
+    found = []
+    for name, report in sorted(reports.items(), key=lambda one: (-one[1].copies.get(vmid, 0), one[0])):
+        try:
+            local = Storages(files.get(storage.PATH, ""), name).local_volumes(parse_machine(vmid, text).disks)
+        except ConfigRefused:
+            continue
+        if not local or (name in targets and vmid in report.copies):
+            found.append(name)
+    return found
+
+
+async def read_takers(cluster: AsyncClient, guest: tree.Guest) -> list[str]:
+    """Return the same as `find_takers`, by this node's files."""
+    files = {path: file.text for path, file in (await tree.read_files(cluster, SHARED_FILES)).items()}
+    return find_takers(guest.vmid, guest.text, files, await read_reports(cluster))

@@ -1,0 +1,66 @@
+"""Hints are adapted to the state in which they are given."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from clusterd.cli.context import CommandContext
+from clusterd.cli.hints import adapt_commands, hint_for, regain_quorum
+from clusterd.client import ClientError, NoDaemon, NoQuorum
+from clusterd.setup.processes import service
+from tests.clusterd.conftest import ServedNode
+from tests.clusterd.fake import FakeBackend
+
+
+def context(**options: Any) -> CommandContext:
+    return CommandContext({}, {"json": False, "lab": None, "node": None, "socket": None} | options)
+
+
+@pytest.mark.parametrize(
+    "hint, adapted",
+    [
+        ("on n3: clusterctl start", "clusterctl --lab x lab start n3"),
+        ("on n3: clusterctl restart", "clusterctl --lab x lab stop n3 && clusterctl --lab x lab start n3"),
+        ("on n3: clusterctl doctor", "clusterctl --lab x --node n3 doctor"),
+        ("run `clusterctl guest take 1 --from n2`", "run `clusterctl --lab x --node 1 guest take 1 --from n2`"),
+        ("clusterctl leave", "clusterctl leave (on a real host; not in a lab)"),
+        ("clusterctl --lab x lab resume 1", "clusterctl --lab x lab resume 1"),
+        ("clusterctl cannot read it", "clusterctl cannot read it"),
+    ],
+)
+def test_commands_reach_the_lab(hint: str, adapted: str):
+    assert adapt_commands(context(lab="x", node="1"), hint) == adapted
+    assert adapt_commands(context(), hint) == adapt_commands(context(lab="x", node="1", json=True), hint) == hint
+
+
+@pytest.mark.parametrize("systemd, command", [(True, "journalctl -u clusterd --grep x"), (False, "grep x /")])
+def test_the_log_is_a_file_without_systemd(monkeypatch: pytest.MonkeyPatch, systemd: bool, command: str):
+    monkeypatch.setattr(service, "has_systemd", lambda: systemd)
+    assert adapt_commands(context(), "on hp2: journalctl -u clusterd --grep x").startswith(f"on hp2: {command}")
+
+
+@pytest.mark.parametrize(
+    "members, quorate, removed, hint",
+    [
+        ([1], False, None, "bring back n2 and n3, or if they are lost for good, run `clusterctl recover`"),
+        ([1, 2, 3], False, None, "run `clusterctl status` to see why"),
+        ([1, 2], True, None, "the node has its quorum again, so try again"),
+        ([1], False, {"by": "n2"}, "this node was removed from the cluster, so run the command on a member"),
+    ],
+)
+def test_the_way_to_quorum(members: list[int], quorate: bool, removed: Any, hint: str):
+    backend = FakeBackend()
+    backend.members, backend.quorate = members, quorate
+    status = backend.status()
+    status["cluster"]["removed"] = removed
+    assert regain_quorum(status) == hint
+
+
+@pytest.mark.parametrize("kind", [NoDaemon, NoQuorum])
+def test_a_hint_about_an_earlier_attempt_is_not_replaced(kind: type[ClientError], node: ServedNode, monkeypatch: Any):
+    monkeypatch.delenv("CLUSTERD_SOCKET", raising=False)
+    monkeypatch.setattr("clusterd.cli.context.DEFAULT_SOCKET", node.path)
+    error = kind("failed", "an earlier attempt may have made the change", errno="EROFS", reason="exited")
+    assert hint_for(context(lab="none"), error) == error.hint

@@ -1,0 +1,62 @@
+"""The problems of guests have codes and times, and suggest a takeover only if it is possible."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from guests.cluster.problems import find_problems, list_files
+from guests.cluster.reports import Report, Trouble
+from tests.clusterd.fake import FakeBackend
+
+GUEST = "nodes/n3/qemu-server/100.conf"
+VMLIST = json.dumps({"ids": {"100": {"type": "qemu", "node": "n3"}}})
+STORAGES = "dir: nas\n\tpath /nas\n\tshared 1\n\ndir: far\n\tpath /far\n\tshared 1\n\tnodes n2,n3\n"
+JOB = "local: 100-0\n\ttarget n2\n"
+TAKE = "If n3 is off for good: clusterctl guest take 100 --from n3 --to "
+WAIT = "Bring n3 back: no other node has the disks of guest 100"
+
+
+def status_without_n3(quorate: bool = True) -> Any:
+    backend = FakeBackend()
+    backend.members, backend.quorate = [1, 2], quorate
+    return backend.status()
+
+
+def value(status: Any, node: str, data: bytes) -> Any:
+    return {"node": node, "time": status["time"], "data": data}
+
+
+@pytest.mark.parametrize(
+    "storage, job, copies, quorate, fix",
+    [
+        ("nas", "", {}, True, f"{TAKE}n1"),
+        ("far", "", {}, True, f"{TAKE}n2"),
+        ("local", "", {}, True, WAIT),
+        ("local", JOB, {}, True, WAIT),
+        ("local", "", {100: 5}, True, WAIT),
+        ("local", JOB, {100: 5}, True, f"{TAKE}n2"),
+        ("nas", "", {}, False, f"First restore the quorum. Then: {TAKE}n1"),
+    ],
+)
+def test_guest_of_an_offline_node(storage: str, job: str, copies: dict[int, int], quorate: bool, fix: str):
+    status = status_without_n3(quorate)
+    tree = {"storage.cfg": STORAGES, "replication.cfg": job, GUEST: f"scsi0: {storage}:100/vm-100-disk-0.qcow2\n"}
+    files = {".vmlist": VMLIST} | {path: tree[path] for path in list_files(status, VMLIST)}
+    reports = {"n1": Report(1, 1, {}, {}, []), "n2": Report(1, 1, {}, copies, [])}
+    (found,) = find_problems(status, [value(status, node, one.encode()) for node, one in reports.items()], files)
+    assert (found["code"], found["fix"]) == ("guests_offline", fix)
+
+
+@pytest.mark.parametrize(
+    "trouble, expected",
+    [(Trouble("error", "t", "f", "guest_crashed", 7, 100), ("guest_crashed", 7)), (["error", "t", "f"], ("other", 9))],
+    ids=["this version", "version 0.3"],
+)
+def test_code_and_time_of_a_reported_problem(trouble: Any, expected: tuple[str, int]):
+    status = status_without_n3()
+    report = json.dumps({"time": 9, "memory": 1, "guests": {}, "copies": {}, "troubles": [trouble]}).encode()
+    (found,) = find_problems(status, [value(status, "n1", report)], {".vmlist": "{}"})
+    assert (found["code"], found["since"]) == expected
