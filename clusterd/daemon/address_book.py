@@ -14,6 +14,7 @@ from pathlib import Path
 from clusterd.config.values import parse_ip
 from clusterd.host import resolver
 from transport.core import Log
+from transport.io.failures import log_failure
 from transport.io.files import read_state_file
 
 NAME = "addresses"
@@ -57,7 +58,7 @@ class AddressBook:
         """
         if parse_ip(host) is None:
             if host not in self._lookups:
-                self._lookups[host] = asyncio.create_task(self._look_up(host))
+                self._lookups[host] = log_failure(asyncio.create_task(self._look_up(host)))
             lookup, known = self._lookups[host], self.get(host, ip_version)
             await asyncio.wait([lookup], timeout=PATIENCE if known else resolver.RESOLVE_TIMEOUT)
         return self.get(host, ip_version)

@@ -99,6 +99,7 @@ from transport.ids import LinkId
 from transport.io.alarm import clock
 from transport.io.busy import BusyPoll
 from transport.io.driver import Driver
+from transport.io.failures import log_failure
 from transport.io.files import DiscardingWriter, FileWriter, read_state_file
 from transport.io.fork import ForkWatch, has_generation_id
 from transport.io.sockopts import SocketTrouble
@@ -319,7 +320,9 @@ class Daemon:
         self._send_heartbeat()
         if local is None:
             book.start_saving(self._state_files.write)
-            self._following_names = loop.create_task(loader.follow_names(lambda: node.active_config.config))
+            self._following_names = log_failure(
+                loop.create_task(loader.follow_names(lambda: node.active_config.config))
+            )
         self.backend.local.host_metrics.start(self._log)
         self.backend.local.clock_report.start()
         self.backend.local.link_report.start()

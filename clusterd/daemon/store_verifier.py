@@ -22,6 +22,7 @@ from clusterd.host.realtime import start_children_normally
 from clusterd.setup.processes.program import module_command, module_environment
 from transport.core import Log
 from transport.errors import Refused
+from transport.io.failures import log_failure
 
 NAME = "VERIFIED"
 INTERVAL = 86400.0
@@ -63,7 +64,7 @@ class StoreVerifier:
         self._last_time = last["time"] if last is not None else _creation_time(root)
 
     def start(self) -> None:
-        self._schedule = asyncio.create_task(self._run_when_due())
+        self._schedule = log_failure(asyncio.create_task(self._run_when_due()))
 
     def close(self) -> None:
         self._schedule.cancel()
