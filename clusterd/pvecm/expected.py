@@ -9,12 +9,11 @@ from clusterd.pvecm.status import NO_DAEMON, connect
 
 def expected(expected: int) -> int:
     """Set the expected votes. Like Proxmox VE, print nothing on success."""
-    from clusterd.setup import audit
+    from clusterd.setup.expected_votes import set_expected
 
     try:
         with connect() as client:
-            client.set_expected(expected)
-            audit.log(client, f"expected votes were set to {expected}")
+            set_expected(client, expected)
     except NoDaemon:
         raise Failure(NO_DAEMON, 1) from None
     except Denied:

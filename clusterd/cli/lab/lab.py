@@ -55,7 +55,7 @@ def _set_up_arbiter(lab: Lab, progress: waiting.Progress) -> None:
     """Let the lab's arbiter vote for its cluster, unless it already does."""
     from clusterd.cli.active_config import load_active_config
     from clusterd.qnetd.local_client import ask
-    from clusterd.setup import arbiter_enrollment, quorum_device
+    from clusterd.setup import quorum_device
 
     with Client(lab.socket(1), name="lab") as client:
         if client.qdevice()["qdevice"] is not None:
@@ -63,8 +63,7 @@ def _set_up_arbiter(lab: Lab, progress: waiting.Progress) -> None:
         progress("waiting for the arbiter to vote")
         config, arbiter = load_active_config(client, 1), quorum_device.Arbiter(lab.arbiter_address)
         token = ask(lab.socket(layout.ARBITER), "invite", ttl=60.0)["token"]
-        keys = quorum_device.node_keys(config)
-        credentials = arbiter_enrollment.enroll(arbiter.host, arbiter.port, config.cluster_name, token, keys)
+        credentials = quorum_device.enroll(client, arbiter, config, token)
         quorum_device.set_up(client, arbiter, credentials, progress, progress)
 
 
