@@ -18,6 +18,7 @@ from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Failed
 from clusterd.config import held_guests
 from clusterd.handlers import certificate_paths
+from clusterd.setup import ssh_keys
 from clusterd.setup.backup.archive import Backup
 from quorum.device import credentials
 from quorum.device.credentials import DeviceCredentials
@@ -53,6 +54,12 @@ def arbiter_credentials(backup: Backup) -> DeviceCredentials | None:
     return None
 
 
+def _without_root_keys(backup: Backup) -> bytes:
+    """Return the authorized SSH keys without those of the original's nodes, which would be root on the copy."""
+    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, ssh_keys.AUTHORIZED_KEYS
+    return ssh_keys.remove_keys({path: backup.files[path].data}, nodes)[path]
+
+
 def build_tree(backup: Backup) -> StateImage:
     """Return the tree. Raises Failed if the backup's files do not form one."""
     entries: dict[str, Entry] = {}
@@ -60,8 +67,9 @@ def build_tree(backup: Backup) -> StateImage:
     for path, file in backup.files.items():
         if not is_key(path) and not any(f"{path}/".startswith(f"{one}/") for one in left_out):
             kind = DIRECTORY if file.directory else FILE
+            content = _without_root_keys(backup) if path == ssh_keys.AUTHORIZED_KEYS else file.data
             entries[path] = make_entry(
-                path, kind, file.data, revision=file.revision, created=file.inode, mtime=file.mtime, writer=file.writer
+                path, kind, content, revision=file.revision, created=file.inode, mtime=file.mtime, writer=file.writer
             )
     added: dict[str, bytes | None] = {}
     if guests := find_guests(entries):

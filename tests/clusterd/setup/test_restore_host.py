@@ -158,6 +158,12 @@ def test_the_copy_has_no_key_of_the_original(host: Host) -> None:
     assert restored == {FORMER_PATH: original.certificate}
 
 
+def test_the_nodes_of_the_original_cannot_log_in_on_the_copy(host: Host) -> None:
+    keys = file("priv/authorized_keys", 1, b"ssh-rsa A root@two\nssh-rsa B anna@laptop\n")
+    host.restore(with_files(file("priv", 1), file("nodes", 1), file("nodes/two", 1), keys))
+    assert bytes(host.store().state.entries[keys.path].data) == b"ssh-rsa B anna@laptop\n"
+
+
 def test_the_guests_of_all_nodes_are_held(host: Host) -> None:
     files = [file(path, 1) for path in ("nodes", "nodes/one", "nodes/one/lxc", "nodes/two", "nodes/two/qemu-server")]
     files += [file("nodes/one/lxc/101.conf", 2, b""), file("nodes/two/qemu-server/100.conf", 3, b"onboot: 1\n")]
