@@ -177,6 +177,8 @@ class ClusterProblems:
     def _own_report(self, members: tuple[int, ...]) -> NodeReport:
         name_of = self._node.active_config.config.name_of
         rows = [row for row in self._node.endpoint.links.path_rows() if row.peer in members]
+        lossy = tuple((row.link, row.peer) for row in rows if row.code is PathCode.LOSSY)
+        rows = [row for row in rows if row.code is not PathCode.LOSSY]
         down = {(row.link, row.peer): row for row in rows if row.state != "up"}
         me = name_of(self._node.me)
         lasting = [FailedLink(*key, problems.describe_path(row, me)) for key, row in down.items() if key in self._down]
@@ -198,7 +200,7 @@ class ClusterProblems:
             cloned.append(self._node.me)
         found += [problems.identity_problem(node, name_of(node)) for node in cloned]
         found = self._own_onsets.date(found, self._unix_time(self._now()))
-        return NodeReport(tuple(lasting), self.restart, tuple(found), self.fencing)
+        return NodeReport(tuple(lasting), self.restart, tuple(found), self.fencing, lossy=lossy)
 
     def _refused_joins(self) -> list[Problem]:
         name, until = self._refused_join

@@ -79,6 +79,7 @@ class NodeReport(NamedTuple):
 
     restart: the settings that take effect only after this node restarts.
     fencing: the connected programs that can fence nodes.
+    lossy:   (link, peer) for each path to a member that loses many packets.
     onsets:  when the cluster's problems began, according to this node (onsets.py).
     """
 
@@ -87,6 +88,7 @@ class NodeReport(NamedTuple):
     problems: tuple[Problem, ...] = ()
     fencing: tuple[str, ...] = ()
     onsets: Mapping[str, float] = MappingProxyType({})
+    lossy: tuple[tuple[int, int], ...] = ()
 
     def encode(self) -> bytes:
         """Return the status value; empty if there is nothing to report."""
@@ -97,6 +99,7 @@ class NodeReport(NamedTuple):
         restart = [setting[:_MAX_TEXT] for setting in self.restart[:_MAX_SETTINGS]]
         onsets = {kind: since for kind, since in list(self.onsets.items())[:_MAX_ONSETS] if len(kind) <= _MAX_KIND}
         found = {"links": links, "restart": restart, "problems": problems, "fencing": self.fencing, "onsets": onsets}
+        found["lossy"] = self.lossy[:_MAX_LINKS]
         return json.dumps(found, separators=(",", ":")).encode()
 
     @classmethod
@@ -107,7 +110,8 @@ class NodeReport(NamedTuple):
             links = tuple(FailedLink(int(link), int(peer), str(reason)) for link, peer, reason in found["links"])
             restart, fencing = tuple(map(str, found["restart"])), tuple(map(str, found.get("fencing", ())))
             onsets = {kind: time for kind, since in found.get("onsets", {}).items() if (time := _read_time(since))}
-            report = cls(links, restart, tuple(map(_read_problem, found["problems"])), fencing, onsets)
+            lossy = tuple((int(link), int(peer)) for link, peer in found.get("lossy", ()))
+            report = cls(links, restart, tuple(map(_read_problem, found["problems"])), fencing, onsets, lossy)
             frames.pack({"report": report})  # fails if `status` could not send it to clients
             return report
         except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
@@ -210,6 +214,7 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
         return f"{name} answers, but clusterd is not running there", f"on {name}: clusterctl start"
     fixes: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: doctor,
+        PathCode.LOSSY: "Repair the network: `clusterctl links` shows the losses",
         PathCode.WRONG_KEY: "Copy authkey from a member to the node without quorum, and restart clusterd there",
         PathCode.WRONG_IDENTITY: f"on {name}: clusterctl doctor; on {me}: clusterctl doctor",
     }
@@ -249,42 +254,50 @@ def _store_problems(status: Status) -> list[Problem]:
 
 
 def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Problem]:
-    """Return the failed links between members. reports: the reports of all members."""
+    """Return the failed and the lossy links between members. reports: the reports of all members."""
     failed: dict[int, dict[tuple[int, int], str]] = {}
+    lossy: dict[int, dict[tuple[int, int], str]] = {}
     for node, report in sorted(reports.items()):
         for link, peer, reason in report.links:
             if peer in reports:
-                pair = (min(node, peer), max(node, peer))
-                failed.setdefault(link, {}).setdefault(pair, reason)
-    found = list[Problem]()
+                failed.setdefault(link, {}).setdefault((min(node, peer), max(node, peer)), reason)
+        for link, peer in report.lossy:
+            if peer in reports:
+                lossy.setdefault(link, {})[min(node, peer), max(node, peer)] = ""
+    found, fix = list[Problem](), "clusterctl check-network"
     for link, pairs in sorted(failed.items()):
-        found += _failures_of_link(link, pairs, sorted(reports), name_of)
+        down = {pair: reason for pair, reason in pairs.items() if pair not in lossy.get(link, ())}  # it keeps returning
+        grouped = _group_pairs(link, "is down", down, sorted(reports), name_of)
+        found += [warning("links", node, text, fix, code="link_down") for node, text in grouped]
+    for link, pairs in sorted(lossy.items()):
+        grouped = _group_pairs(link, "loses many packets", pairs, sorted(reports), name_of)
+        found += [warning("links", node, text, fix, code="link_lossy") for node, text in grouped]
     return found
 
 
-def _failures_of_link(
-    link: int, pairs: dict[tuple[int, int], str], members: list[int], name_of: NameOf
-) -> Iterable[Problem]:
-    """Yield one problem if the link is down everywhere, otherwise one for each affected node or pair."""
+def _group_pairs(
+    link: int, trouble: str, pairs: dict[tuple[int, int], str], members: list[int], name_of: NameOf
+) -> Iterable[tuple[int | None, str]]:
+    """Yield a node and a text: once if the link has this trouble everywhere, otherwise for each node or pair.
 
-    def down(node: int | None, text: str) -> Problem:
-        return warning("links", node, text, "clusterctl check-network", code="link_down")
-
+    trouble: the predicate of the sentences.
+    pairs:   two nodes -> the reason, or "".
+    """
     if len(members) > 2:
         if len(pairs) == len(list(combinations(members, 2))):
-            yield down(None, f"link {link} is down between all nodes{_common(pairs.values())}")
+            yield None, f"link {link} {trouble} between all nodes{_common(pairs.values())}"
             return
         for node in members:
             own = [pair for pair in pairs if node in pair]
             if len(own) == len(members) - 1:
                 reason = _common([pairs.pop(pair) for pair in own])
-                yield down(node, f"link {link} of {name_of(node)} is down{reason}")
+                yield node, f"link {link} of {name_of(node)} {trouble}{reason}"
     if len(pairs) > len(members):
-        yield down(None, f"link {link} is down between {len(pairs)} pairs of nodes")
+        yield None, f"link {link} {trouble} between {len(pairs)} pairs of nodes"
         return
     for (one, other), reason in sorted(pairs.items()):
-        text = f"link {link} between {name_of(one)} and {name_of(other)} is down"
-        yield down(None, f"{text}: {reason}" if reason else text)
+        text = f"link {link} between {name_of(one)} and {name_of(other)} {trouble}"
+        yield None, f"{text}: {reason}" if reason else text
 
 
 def _common(reasons: Iterable[str]) -> str:

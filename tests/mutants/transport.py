@@ -402,4 +402,13 @@ MUTANTS: list[Mutant] = [
         "A member that receives no messages stays in the ring and stops the others.",
         harness="story:test_a_member_that_receives_no_messages_leaves_the_ring",
     ),
+    Mutant(
+        "loss-does-not-count",
+        "transport/link/peer.py",
+        "if path.quality.grade <= best]",
+        "if best is not None]",
+        "L7",
+        "Data returns to a link that loses half of its packets whenever it has been up for a while.",
+        harness="story:test_data_stays_away_from_a_link_that_loses_half",
+    ),
 ]

@@ -26,6 +26,7 @@ from transport.link.fragments import OVERHEAD_RING, budget_of
 from transport.link.mtu import SAFE_V4, headers
 from transport.link.path import NEVER, Path
 from transport.link.peer import Peer, Route
+from transport.link.quality import Grade
 from transport.link.reasons import REFUSED, PathReason
 from transport.link.status import PathRow, make_row
 from transport.link.trains import MAX_PER_MINUTE, PROBES, MergeCheck, train_length
@@ -36,7 +37,7 @@ _QUEUE_MAX = 1024  # messages waiting for poll_transmit; when the queue is full,
 
 Resolve = dict[tuple[NodeId, LinkId], Address]
 LinkEvent = PathChange | ReachabilityChange | MtuChange | Beat | RestoreSuspected | MergingChange
-_Snapshot = tuple[bool, Address, int, bool]
+_Snapshot = tuple[bool, Address, int, bool, Grade]
 
 
 @dataclass(slots=True)
@@ -408,7 +409,7 @@ class Links:
 
     def _send_train(self, unchecked: list[tuple[NodeId, Path]], now: float) -> None:
         """Send a probe train on the path that has waited longest, unless another one is being checked."""
-        if any(not path.trains.passing for path in self._paths.values()):
+        if any(not path.trains.passing and path.quality.grade is Grade.CLEAN for path in self._paths.values()):
             for _, path in unchecked:
                 path.trains.assume_dropped(now)
         recent = self._trains_sent
@@ -460,6 +461,9 @@ class Links:
             state = "up" if path.up else f"down: {reason}"
             self._log.debug(f"link {path.link} to {path.name} is {state}", peer=peer, link=path.link)
             self.events.append(PathChange(peer, path.link, path.up, reason))
+        if bool(path.quality.grade) != bool(before[4]):
+            losing = "loses many packets" if path.quality.grade else "no longer loses packets"
+            self._log.info(f"link {path.link} to {path.name} {losing}", peer=peer, link=path.link)
         self._select_paths(self._peers[peer], now)
         self._update_reachability(peer, path)
 
@@ -578,7 +582,7 @@ class _QueuedMessage:
 
 
 def _snapshot(path: Path) -> _Snapshot:
-    return path.up, path.address, path.mtu.size, path.mtu.blocked
+    return path.up, path.address, path.mtu.size, path.mtu.blocked, path.quality.grade
 
 
 def canonical(address: Address) -> Address:

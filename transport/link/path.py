@@ -22,7 +22,7 @@ from transport.config import LinkConfig
 from transport.link.events import Address
 from transport.link.mtu import PathMtu
 from transport.link.packets import Ping
-from transport.link.quality import Quality
+from transport.link.quality import Grade, Quality
 from transport.link.reasons import NOT_YET, SILENT, PathCode, PathReason
 from transport.link.restore_detector import RestoreDetector
 from transport.link.trains import TrainCheck
@@ -39,6 +39,7 @@ _REFUSED_WAIT = 0.020  # a ping sent after a refusal must be answered within thi
 _REASON_LIFE = (
     5.0  # a path that is down no longer counts as refused if this much time has passed since the last refusal
 )
+_OUTAGE = 10  # ping timeouts without an answer after which a path has failed, and is not just losing packets
 _PINGS_PER_CONFIGURED = 10  # while a path is up at another address, every tenth ping also tries the configured one
 
 # A ping in flight: send time, address, and whether it counts for loss and timeout (pings that try an address do not).
@@ -63,6 +64,7 @@ class Path:
         "_mtu_questioned_at",
         "_next_ping",
         "_next_probe",
+        "_peer_stopped",
         "_phase",
         "_ping_sent_at",
         "_pings",
@@ -140,6 +142,9 @@ class Path:
         self._grace_until = -NEVER
         self._hold = 0.0
         self._refused_at = -NEVER
+        self._peer_stopped = (
+            False  # its host has refused a datagram since the last pong, so the network is not at fault
+        )
         self._refused_pinged = False
         self._refused_reason: PathReason | None = None  # set if the ping that checked a refusal was refused too
         self._mtu_questioned_at = -NEVER  # when an ICMP message last caused an MTU probe
@@ -311,6 +316,21 @@ class Path:
         if not self.up or sent_at >= self.since:  # pings sent before the path came up do not count
             self.quality.record_loss()
 
+    def _count_answered(self, sent_at: float, now: float) -> None:
+        quality, silence = self.quality, 0.0 if self._silent_since is None else sent_at - self._silent_since
+        after_gap = 0.0 < silence <= _OUTAGE * self.timing.ping_timeout and not self._peer_stopped
+        self._peer_stopped, was_lossy = False, quality.grade is not Grade.CLEAN
+        quality.record_answer(now - sent_at, after_gap)
+        if was_lossy and quality.grade is Grade.CLEAN:
+            self.trains.restart()  # the losses may have looked like a packet filter
+
+    @property
+    def is_lossy(self) -> bool:
+        """True if the path loses many packets, but not all. Such a path may be up or down at any moment."""
+        if self.quality.grade is Grade.CLEAN or self.disabled is not None or self._peer_stopped:
+            return False
+        return self.up or self._ping_sent_at - self.answered_ping_at <= _OUTAGE * self.timing.ping_timeout
+
     # ---- receiving
 
     def on_ping(self, ping: Ping, source: Address, now: float) -> None:
@@ -357,7 +377,7 @@ class Path:
             self._use_address(address)
             main = True
         if main:
-            self.quality.record_answer(now - sent_at)
+            self._count_answered(sent_at, now)
             self.answered_ping_at = max(self.answered_ping_at, sent_at)
             if self._pongs_in_row == 0:
                 self._first_in_row = number
@@ -393,6 +413,7 @@ class Path:
         if self.disabled is not None:
             return False
         if not self.up:
+            self._peer_stopped |= reason.code is PathCode.REFUSED
             self.reason, self.reason_until = reason, now + _REASON_LIFE
             self.down_by_refusal = True
             return False

@@ -5,7 +5,8 @@ passive   Data uses one path: the one with the highest priority number, then the
 active    Each datagram is sent on every path that is up.
 rr        Each datagram is sent on the next path that is past its hold-down.
 
-A path that lets only small packets through counts as up only if the peer has no better one.
+A path that lets only small packets through counts as up only if the peer has no better one. In the modes passive and
+rr, a lossy path (quality.py) carries data only if all others lose as much. In active mode, its copies do no harm.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from __future__ import annotations
 from transport.ids import LinkId, NodeId
 from transport.link.events import Address
 from transport.link.path import NEVER, Path
+from transport.link.quality import Grade
 
 Route = tuple[LinkId, Address, int]  # link, address, largest UDP payload of the path
 
@@ -43,12 +45,14 @@ class Peer:
         up = [path for path in up if not path.mtu.blocked] or up
         settled = [path for path in up if path.hold_down_until <= now]
         self.reselect_at = min((path.hold_down_until for path in up if path.hold_down_until > now), default=NEVER)
+        best = min((path.quality.grade for path in settled or up), default=Grade.CLEAN)
+        good, settled = ([path for path in paths if path.quality.grade <= best] for paths in (up, settled))
         if self.mode == "active":
             self.selected = up
         elif self.mode == "rr":
-            self.selected = settled or up
+            self.selected = settled or good
         else:
-            self.selected = self._select_passive(up, settled)
+            self.selected = self._select_passive(good, settled)
         self._all_routes = [(path.link, path.address, path.mtu.payload) for path in up]
         self._routes = [(path.link, path.address, path.mtu.payload) for path in self.selected]
 

@@ -4,20 +4,40 @@ Latency is the round-trip time, smoothed with a gain of 1/8 like TCP's SRTT. The
 round trips. Jitter follows RFC 3550, section 6.4.1 (gain 1/16), applied to round trips. Loss is the share of the last
 100 pings that were not answered in time. It is reset whenever the path comes up, because unanswered pings to a stopped
 node prove nothing about the network.
+
+A path that loses many packets goes down and up again and again, so that figure cannot judge it. Its grade counts *gaps*
+instead: answered pings whose predecessor was not answered. For random losses, their share is the loss rate. An outage
+is only one gap, however long it lasts.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from enum import IntEnum
 
 _SAMPLES = 100
 _MASK = (1 << _SAMPLES) - 1
+_LONG_MASK = (1 << 2 * _SAMPLES) - 1
+
+
+class Grade(IntEnum):
+    """The severity of a path's losses. Data prefers the lowest."""
+
+    CLEAN = 0
+    LOSSY = 1
+    SEVERE = 2
+
+
+_LIMITS = {Grade.LOSSY: (10, 2), Grade.SEVERE: (35, 30)}
+"""A grade begins with so many gaps among the last 100 answers, and ends with at most so many among the last 200.
+
+The limits are far apart, so that a constant loss rate seldom changes the grade."""
 
 
 class Quality:
     """Tracks the statistics of one path. All times are round trips in seconds."""
 
-    __slots__ = ("_history", "_last", "_recorded", "_rtts", "jitter", "latency")
+    __slots__ = ("_gaps", "_history", "_last", "_recorded", "_rtts", "grade", "jitter", "latency")
 
     def __init__(self) -> None:
         self.latency: float | None = None
@@ -26,9 +46,11 @@ class Quality:
         self._rtts: deque[float] = deque(maxlen=_SAMPLES)
         self._history = 0  # one bit for each ping, 1 = lost, the newest in the lowest bit
         self._recorded = 0
+        self._gaps = 0  # one bit for each answered ping, in the same order
+        self.grade = Grade.CLEAN
 
-    def record_answer(self, rtt: float) -> None:
-        """Record a ping that was answered after `rtt` seconds."""
+    def record_answer(self, rtt: float, after_gap: bool = False) -> None:
+        """Record a ping that was answered after `rtt` seconds. after_gap: the ping before it was lost."""
         if self.latency is None or self.jitter is None:
             self.latency, self.jitter = rtt, 0.0
         else:
@@ -37,6 +59,16 @@ class Quality:
         self._last = rtt
         self._rtts.append(rtt)
         self._record(0)
+        if after_gap or self._gaps:
+            self._gaps = (self._gaps << 1 | after_gap) & _LONG_MASK
+            self.grade = self._judge()
+
+    def _judge(self) -> Grade:
+        recent, every = (self._gaps & _MASK).bit_count(), self._gaps.bit_count()
+        reached = (
+            grade for grade, (begin, end) in _LIMITS.items() if recent >= begin or (self.grade >= grade and every > end)
+        )
+        return max(reached, default=Grade.CLEAN)
 
     def record_loss(self) -> None:
         """Record a ping that was not answered in time."""
@@ -52,8 +84,12 @@ class Quality:
 
     @property
     def loss(self) -> float:
-        """The loss rate (0..1) of the last 100 pings since the path came up; 0 before the first ping."""
-        return self._history.bit_count() / self._recorded if self._recorded else 0.0
+        """The loss rate (0..1) of the last 100 pings since the path came up; 0 before the first ping.
+
+        For a lossy path, it is at least the share of gaps.
+        """
+        since_up = self._history.bit_count() / self._recorded if self._recorded else 0.0
+        return max(since_up, (self._gaps & _MASK).bit_count() / _SAMPLES) if self.grade else since_up
 
     @property
     def p99(self) -> float | None:

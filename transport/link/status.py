@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from transport.ids import LinkId, NodeId
 from transport.link.events import Address, format_address
 from transport.link.path import Path
-from transport.link.reasons import SINGLE, PathCode, PathReason
+from transport.link.reasons import LOSSY, SINGLE, PathCode, PathReason
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +80,8 @@ def make_row(peer: NodeId, path: Path, local: Address | None, active: bool) -> P
 
 
 def _reason(path: Path) -> PathReason | None:
+    if path.is_lossy:  # first, because lost probes then prove nothing about their size
+        return LOSSY
     if path.up and path.mtu.blocked:
         return PathReason(PathCode.LARGE_PACKETS_LOST, f"packets of {path.mtu.size} bytes do not get through")
     return SINGLE if path.up and not path.trains.passing else path.reason

@@ -69,8 +69,8 @@ def firewall(facts: NodeFacts) -> Finding:
     """Check that nftables accepts the packets that this node exchanges with the others."""
     if facts.config is None:
         return skipped("no valid configuration")
-    if facts.links and all(path["state"] == "up" for path in facts.links):
-        return ok("does not block the links: all are up")
+    if facts.links and all(path["state"] == "up" or path.get("reason_code") == "lossy" for path in facts.links):
+        return ok("does not block the links: packets arrive on all of them")
     packets = _packets(facts)
     if not packets:
         return skipped("no other node has a known address")

@@ -33,6 +33,16 @@ def down(members: int, *pairs: tuple[int, int], link: int = 1) -> list[str]:
     return texts(problems.link_problems(reports, name))
 
 
+def test_a_lossy_link_is_one_problem_even_while_it_is_down_at_one_end():
+    reports = {
+        1: NodeReport.decode(NodeReport(lossy=((0, 3),)).encode()),
+        2: NodeReport(lossy=((0, 3),)),
+        3: NodeReport((FailedLink(0, 1, "no response"),)),
+    }
+    (found,) = problems.link_problems(reports, name)
+    assert (found["code"], found["node"], found["text"]) == ("link_lossy", 3, "link 0 of n3 loses many packets")
+
+
 def test_failed_links_are_grouped():
     """A dead switch, card or cable is one problem, however many pairs of nodes it separates."""
     everywhere = [(one, other) for one in range(1, 5) for other in range(1, 5) if one != other]

@@ -71,6 +71,38 @@ def test_writes_and_changes_continue_when_long_packets_are_dropped(tmp_path: Pat
             actions.down(name, keep=False)
 
 
+def test_a_link_that_loses_half_is_avoided_and_named(tmp_path: Path) -> None:
+    """Neither `status` nor `doctor` takes the losses for a rule against long packets, or for a link that is down."""
+    name = f"live-loss-{os.getpid()}"
+    with namespaces(1) as (space,):
+        try:
+            words = ["--links", "2", "--set", "system.sched_rr=no"]
+            clusterctl_inside(space, "--lab", name, "lab", "up", "2", "--dir", str(tmp_path / "lab"), *words)
+            cluster = Cluster(name, layout.load_existing(name))
+            run_inside(space, "nft", "add", "table", "ip", "wall")
+            run_inside(space, "nft", "add chain ip wall in { type filter hook input priority 0 ; }")
+            target = cluster.lab.addresses(2)[0]
+            run_inside(space, "nft", f"add rule ip wall in ip daddr {target} numgen random mod 2 == 0 drop")
+
+            def reasons() -> list[str]:
+                return [link["reason_code"] for node in (1, 2) for link in cluster.links(node)["links"]]
+
+            def problems() -> list[str]:
+                return [one["text"] for one in cluster.status(1)["problems"] if one["check"] in ("links", "firewall")]
+
+            named = ["link 0 between n1 and n2 loses many packets"]
+            wait_until(lambda: reasons() == ["lossy", None] * 2 and problems() == named, "the report")
+            with cluster.client(1) as client:
+                for turn in range(20):
+                    client.put("file", bytes([turn]) * 100_000)
+                    assert [link["active"] for link in cluster.links(1)["links"]] == [False, True]
+            checks = cluster.ctl(1, "doctor", "--json")[1]["checks"]
+            assert [row["state"] for row in checks if row["name"] == "firewall"] == ["ok"]
+            assert [row["message"] for row in checks if row["name"] == "links"] == named
+        finally:
+            actions.down(name, keep=False)
+
+
 def set_offload(interface: str, command: int, on: bool) -> None:
     """Turn an offload of a network interface on or off, as ethtool does."""
     value = ctypes.create_string_buffer(struct.pack("=II", command, on))

@@ -125,6 +125,12 @@ class StoryCluster(Queries):
             if not nodes or not {*nodes}.isdisjoint(key[:2]):
                 self.stage.network.change(key, filter=longest)
 
+    def lose_packets(self, link: int, share: float) -> None:
+        """Lose this share of the packets on a link, at random, on the way from each node to those with higher ids."""
+        for key in self.stage.network.paths:
+            if key[2] == link and key[0] < key[1]:
+                self.stage.network.change(key, loss=share)
+
     def pause(self, node: NodeId, seconds: float) -> None:
         """Stop a node's process for a while, as SIGSTOP does."""
         self._host(node).pause()

@@ -33,6 +33,11 @@ class Queries:
         client = self._running(node).device.client
         return None if client is None else client.vote.answer
 
+    def links_in_use(self) -> set[int]:
+        """Return the links on which any running node sends data."""
+        rows = (row for host in self._up() for row in self._running(host.me).endpoint.links.path_rows())
+        return {row.link for row in rows if row.active}
+
     def ring(self, node: NodeId) -> set[NodeId]:
         """Return the members of the node's ring, or an empty set while it gathers or recovers."""
         srp = self._running(node).endpoint.srp

@@ -23,6 +23,21 @@ def test_writes_continue_while_firewalls_drop_trains(story: Story) -> None:
     assert s.stage.network.counts.filtered == dropped
 
 
+@pytest.mark.full
+def test_data_stays_away_from_a_link_that_loses_half(story: Story) -> None:
+    """The link goes down and up again and again. Writes are as fast as ever, and return to it after its repair."""
+    s = story(3, links=2)
+    s.formed()
+    s.lose_packets(0, 0.5)
+    s.run(10.0)
+    for _ in range(60):
+        call = s.write(1, "x", value="x" * 5000)
+        s.run(0.5)
+        assert (call.outcome, s.links_in_use()) == ("acked", {1})
+    s.lose_packets(0, 0.0)
+    s.until(lambda: s.links_in_use() == {0}, "the return to the repaired link", within=35.0)
+
+
 def test_a_node_that_receives_only_small_packets_does_not_stop_the_others(story: Story) -> None:
     """It misses the messages and leaves the ring, so the others continue without it."""
     s = story(3)
