@@ -20,6 +20,7 @@ _SELDOM_TOKEN = "bare token round three nodes, one every 20 ms", LAST
 _ROUND_TRIP = "UDP round trip, 64 B, loopback", ""
 SEALED = "only encrypt, send twice, and decrypt twice"
 _SYNC = "append 1 kB and fdatasync", ""
+_PROBES = 11 * 16384.0  # bytes for the probes of the disk in five minutes: 4 KiB each, and their metadata
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +201,7 @@ BUDGETS: Sequence[Budget] = (
     ),
     *_idle("mount", "clusterd-mount"),
     *_idle("web service", "clusterd-web"),
-    Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), 0.0),
+    Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), _PROBES),
     Budget(
         "real daemons that form, deliver and lose a node",
         FigureKey("scale", "real daemons", "largest cluster", "value", "nodes"),
@@ -230,7 +231,7 @@ BUDGETS: Sequence[Budget] = (
         "delivery beside a 16 MiB file, p99.9", "beside a 16 MiB file that is written", f"{ALL}, p99.9", "ms", 5.0
     ),
     _mounted("written by a byte put, 4 KiB files", "bursts of 4 KiB files", "written by a byte put", "bytes", 3.0),
-    _mounted("idle daemon and mount, written to disk", "idle, with mounts", "written", "bytes", 0.0),
+    _mounted("idle daemon and mount, written to disk", "idle, with mounts", "written", "bytes", _PROBES),
 )
 
 

@@ -43,6 +43,7 @@ class Rule(Enum):
     WAITING = "waiting for all nodes"
     TIE = "tie broken"
     MASTER = "master wins"
+    ABSTAINING = "giving way"
 
 
 class Electorate:
@@ -74,6 +75,7 @@ class Electorate:
         self.waiting = options.waits_for_all or forgot
         if forgot:
             log.warning("saved value of the highest expected votes lost: waiting for a quorate member or for all nodes")
+        self._abstaining = False
         self.last_man_standing = options.last_man_standing
         self._first = True
         self._name_of = name_of
@@ -339,6 +341,16 @@ class Electorate:
             self.quorate, self.waiting = False, True
             self._recalculate()
 
+    def set_abstaining(self, abstaining: bool) -> None:
+        """Set whether this node renounces its quorum, so that the others can continue without it.
+
+        Afterwards it must not continue alone with its old data, as two_node would allow. Unless an arbiter prevents
+        that, it waits for all nodes or for a quorate one.
+        """
+        self._abstaining = abstaining
+        self.waiting = self.waiting or not self.options.device_address
+        self._recalculate()
+
     def on_window_end(self) -> None:
         """Set expected votes to the votes present at the end of the last-man-standing window."""
         if self.quorate and self.last_man_standing:
@@ -473,6 +485,9 @@ class Electorate:
             self.newcomer = 0
 
     def _decide(self) -> None:
+        if self._abstaining:
+            self.quorate, self.rule = False, Rule.ABSTAINING
+            return
         if self.waiting and sum(self.present.values()) + self.device_votes != self.own.expected:
             self.rule = Rule.WAITING
             return

@@ -16,6 +16,7 @@ _NAMED = 8  # names listed before "and N more"
 
 NOT_IN_A_RING = "this node is not in a ring yet"
 LEFT = "this node has left the cluster"
+GIVING_WAY = "this node gives way to the others, because its disk has failed"
 EXTERNAL_VOTE = "the vote of corosync-qdevice is needed, which counts only for programs written for corosync"
 
 
@@ -43,6 +44,8 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
     present, expected = electorate.total, electorate.most_expected
     if electorate.options.forced:
         return "local mode: only this node's vote counts"
+    if electorate.rule is Rule.ABSTAINING:
+        return GIVING_WAY
     if electorate.rule is Rule.WAITING:
         sentence = f"waiting for all nodes: {present} of {electorate.own.expected} votes present"
     elif electorate.rule is Rule.TIE:
@@ -61,7 +64,7 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
 
 def refusal_reason(verdict: Verdict) -> str:
     """Return the reason for refusing a write. If enough votes are present, also state how many are needed."""
-    if verdict.quorate or verdict.total < verdict.quorum:
+    if verdict.quorate or verdict.total < verdict.quorum or verdict.reason == GIVING_WAY:
         return verdict.reason
     return f"{verdict.reason}; {verdict.quorum} of {verdict.expected} votes needed"
 

@@ -259,6 +259,13 @@ class Votequorum(Service):
         self._electorate.on_removal()
         self._update_verdict(now)
 
+    def set_abstaining(self, abstaining: bool, now: float) -> None:
+        """Set whether this node renounces its quorum (see Electorate.set_abstaining). The verdict ends at once."""
+        self._electorate.set_abstaining(abstaining)
+        if abstaining and self._syncing:
+            self._report(self._verdict(False, reasons.GIVING_WAY), -math.inf)
+        self._update_verdict(now)
+
     def prepare_leave(self) -> bool:
         """Prepare a clean leave. Return True if the other members must receive a message before this node leaves.
 

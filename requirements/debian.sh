@@ -8,7 +8,7 @@ PATH=$PATH:/usr/sbin:/sbin
 TOOLS="
     systemctl:systemd ip:iproute2 nft:nftables ps:procps strace:strace fusermount3:fuse3 git:git gcc:gcc curl:curl
     ping:iputils-ping
-    unshare:util-linux setpriv:util-linux
+    unshare:util-linux setpriv:util-linux fsfreeze:util-linux mkfs.ext4:e2fsprogs
     /usr/include/stdio.h:libc6-dev /usr/include/qb/qbipcc.h:libqb-dev
     /usr/share/doc/python3-venv:python3-venv /usr/share/doc/python3-dev:python3-dev
     /usr/share/doc/python3-structlog:python3-structlog

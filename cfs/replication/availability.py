@@ -83,7 +83,20 @@ class Availability:
                 return "this node could not catch up (see its log) and retries twice a minute"
             return "this node is catching up"
         waiting = (choice.good | choice.lost) & set(primary.members) - primary.ready
+        if failed := waiting & primary.failed_disks:
+            if failed.issuperset(only := self._only_holders()) and only:
+                return f"the newest writes are only on {name_nodes(only)}, which cannot write to its disk"
+            return f"waiting for {name_nodes(failed)}, which cannot write to its disk"
         return f"waiting for {name_nodes(waiting)} to save the same state to disk"
+
+    def _only_holders(self) -> tuple[NodeId, ...]:
+        """Return the holders in the arbiter's record, if no other member can prove that it has their writes."""
+        answer, reports = self.session.device.answer, self.session.primary.reports
+        if answer is None:
+            return ()
+        record = answer.record
+        proven = {node for node, report in reports.items() if report.proof >= (record.era, record.ring)}
+        return record.holders if proven.issubset(record.holders) else ()
 
     def missing_writes(self) -> str | None:
         """Return why an absent or lost store may have newer writes than all members, in one sentence; "" if none has.

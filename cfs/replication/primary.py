@@ -244,6 +244,20 @@ class Primary:
             return self.ready.issuperset(self.holders) and all(has_half(self.holders, one) for one in wanted)
         return all(is_required_set(self.ready, one, self.members) for one in wanted)
 
+    def is_held_up_by(self, node: NodeId, sets: tuple[DataSet, ...]) -> bool:
+        """Return True if no write can be committed in this ring, and this member's failed disk is a reason."""
+        choice = self.choice
+        if choice is None or choice.leader is None or self.narrow or node not in self.failed_disks:
+            return False
+        if self.witnessed and self.opened:
+            return node in self.holders
+        if choice.witnessed and choice.half and not self.opened and node in choice.good:
+            return node in choice.data_set.votes
+        working = set(self.members) - self.failed_disks
+        return not self.witnessed and any(
+            one.votes.get(node) and not is_required_set(working, one, self.members) for one in sets
+        )
+
     def commit_index(self, sets: DataSets) -> int:
         """Return the highest index that a required set claims to have on disk; 0 if it is before this epoch."""
         if not self.opened:

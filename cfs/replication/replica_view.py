@@ -14,7 +14,7 @@ from cfs.replication.forecast import StoreForecast
 from cfs.replication.local_store import LocalStore
 from cfs.replication.manual_recovery import ManualRecovery, RecoverySurvey
 from cfs.replication.messages import Health
-from cfs.replication.primary import Primary
+from cfs.replication.primary import Primary, is_required_set
 from cfs.replication.ring_session import RingSession
 from cfs.replication.witness import QuorumDevice, lacks_holders, reported_stores
 from cfs.tree.state import TreeState
@@ -75,6 +75,17 @@ class ReplicaView(Service):
         """The members that cannot store writes, for example because their disk is full or hangs."""
         return frozenset(self._primary.failed_disks)
 
+    @property
+    def holds_up_writes(self) -> bool:
+        """True if the members cannot write, and the failure of this node's disk is a reason."""
+        sets = self._data_sets()
+        return sets is not None and self._primary.is_held_up_by(self.me, sets)
+
+    def tolerates_failed_disk(self, node: NodeId) -> bool:
+        """Return True if the ready members would be enough to write if this node joined them with a failed disk."""
+        primary, sets = self._primary, self._data_sets()
+        return sets is not None and all(is_required_set(primary.ready, one, (*primary.members, node)) for one in sets)
+
     def is_readable(self) -> bool:
         """Return True if local reads from `state` are allowed."""
         return not self.read_refusal()
@@ -118,13 +129,16 @@ class ReplicaView(Service):
         sets = self._data_sets()
         return None if sets is None else reported_stores(self._primary, sets)
 
-    def forecast(self) -> StoreForecast | None:
-        """Return the state from which to predict failures; None unless the members can commit writes now."""
+    def forecast(self, held_up: bool = False) -> StoreForecast | None:
+        """Return the state from which to predict failures; None unless the members can commit writes now.
+
+        held_up: return it also if they cannot, as long as they have chosen a leader.
+        """
         primary, stores, sets = self._primary, self.device_stores(), self._data_sets()
         if stores is None or sets is None or primary.choice is None:
             return None
         active_and_pending = sets[0], (primary.first_index, sets[1]) if len(sets) > 1 else None
-        if not primary.can_commit(active_and_pending):
+        if primary.choice.leader is None or not (held_up or primary.can_commit(active_and_pending)):
             return None
         return StoreForecast(
             stores=stores,

@@ -104,6 +104,9 @@ class ClusterProblems:
         rows = self._node.endpoint.path_rows(self._now()) if offline else []
         paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
         found = problems.quorum_problems(status, paths)
+        shared = self._shared
+        if problems.gives_way(status):  # that problem includes the failed disk
+            shared = [one for one in shared if one["code"] != "disk_error"]
         if missing := device_summary.witness_problem(status, self._repair_hint()):
             found.append(missing)
         if (fewer := tolerance_problem(status)) is None:
@@ -118,7 +121,7 @@ class ClusterProblems:
             found = [one for one in found if one["node"] not in unknown]  # they may well be online
             me, name = status["node"]["id"], status["node"]["name"]
             found += [problems.disabled_link_problem(me, name, link, why) for link, why in sorted(disabled.items())]
-        found = problems.postpone_fixes([*found, *self._shared], status)
+        found = problems.postpone_fixes([*found, *shared], status)
         return self._onsets.date(problems.sort_problems(found), status["time"])
 
     def update(self) -> bytes:
@@ -187,6 +190,7 @@ class ClusterProblems:
         if (damage := self._node.replica.damage_on_disk) and not self._node.replica.repairing:
             found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
         device = device_status(self._node, self._unix_time)
+        device = device if self._node.give_way.away_since is None else None  # it has no connection on purpose
         if away := device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now())):
             found.append(away)
         if unwritable := device_summary.disk_problem(device):

@@ -6,8 +6,11 @@ from collections.abc import Callable
 
 from clusterd.control.responses.device import ArbiterRecord, QuorumDevice, WitnessInfo
 from clusterd.node.node import Node
+from quorum.device.client import ClientStatus
+from quorum.device.client_events import VoteChanged
 from quorum.device.types import ALGORITHM_NAMES
 from quorum.messages import Flag
+from quorum.reasons import GIVING_WAY
 from transport.ids import NodeId
 from transport.witness import Reason, WitnessAnswer
 
@@ -35,9 +38,12 @@ def device_status(node: Node, unix_time: Callable[[float], float]) -> QuorumDevi
         return None
     shown = _OFF | {"votes": status.device_votes, "casting": status.device_counts}
     options, client = config.device, node.device.client
-    if options is None or client is None:
+    if options is not None and client is not None:
+        state, vote = client.status(), client.vote
+    elif options is not None and (since := node.give_way.away_since) is not None:
+        state, vote = ClientStatus("connecting", since, GIVING_WAY), VoteChanged()
+    else:
         return shown
-    state, vote = client.status(), client.vote
     return shown | {
         "host": options.host,
         "port": options.port,

@@ -60,6 +60,8 @@ def missing_vote(status: Status, device: QuorumDevice) -> str:
 
 
 def _missing_writes(status: Status, witness: WitnessInfo) -> str:
+    if failed := _holders_with_failed_disks(status, witness):
+        return f"the newest writes are only on {join_names(failed)}, which cannot write to its disk"
     here = set(status["quorum"]["members"])
     away = _names(status, [node for node in witness["holders"] if node not in here])
     if away:
@@ -68,6 +70,12 @@ def _missing_writes(status: Status, witness: WitnessInfo) -> str:
         )
     lost = join_names(_names(status, witness["holders"]), " or ") if witness["holders"] else "another node"
     return f"the newest writes were on {lost}, whose store is damaged or missing"
+
+
+def _holders_with_failed_disks(status: Status, witness: WitnessInfo) -> list[str]:
+    """Return the holders that are running, but cannot join this ring."""
+    holders = [node for node in status["nodes"] if node["id"] in witness["holders"]]
+    return [node["name"] for node in holders if node.get("gives_way") == "disk_failed"]
 
 
 def needed_holders(status: Status, device: QuorumDevice) -> list[str]:
@@ -109,6 +117,8 @@ def witness_problem(status: Status, repair_hint: str | None = None) -> Problem |
     fix = "start that node; if it is lost for good, clusterctl recover"
     if set(witness["holders"]) <= set(status["quorum"]["members"]):
         fix = repair_hint or "if they are lost, clusterctl recover"
+    elif failed := _holders_with_failed_disks(status, witness):
+        fix = f"repair that disk; if it is lost for good, stop {join_names(failed)}, then clusterctl recover"
     return error(CHECK, None, text, fix, code="newest_writes_missing")
 
 

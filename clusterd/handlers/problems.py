@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from clusterd.control import frames
 from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.hints import after_quorum
-from clusterd.control.responses.status import Problem, Status
+from clusterd.control.responses.status import Node, Problem, Status
 from clusterd.handlers.wording import join_names
 from clusterd.host.daily_backup import MAX_AGE, LastRun
 from transport.link.reasons import PathCode
@@ -192,8 +192,12 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
 def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem]:
     found = []
     make = warning if status["quorum"]["quorate"] else error
+    is_away = gives_way(status)
     for node in status["nodes"]:
-        if node["online"]:
+        if node.get("gives_way"):
+            found.append(_give_way_problem(node))
+            continue
+        if node["online"] or (is_away and node["id"] not in paths):
             continue
         if node["local"]:  # no ring has formed yet
             text = f"{node['name']} has not joined the others yet"
@@ -203,6 +207,25 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
         hold = f" ({node['reason']})" if node.get("reason") else ""
         found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found
+
+
+def gives_way(status: Status) -> bool:
+    """Return True if this node stays outside the others' ring because of its disk."""
+    return any(node["local"] and node.get("gives_way") for node in status["nodes"])
+
+
+def _give_way_problem(node: Node) -> Problem:
+    name = node["name"]
+    if node["gives_way"] == "disk_recovering":
+        text = f"{name} stays outside the cluster until its disk has worked for a while, at most for a minute"
+        return warning("quorum", node["id"], text, None, code="node_gives_way")
+    text = f"{name} stays outside the cluster, because it cannot write to its disk"
+    return error("quorum", node["id"], text, disk_hint(name), code="node_gives_way")
+
+
+def disk_hint(name: str) -> str:
+    """Return the fix for a node whose disk is full, failing or hanging."""
+    return f"on {name}: Free some space for clusterd's state, or repair that disk; clusterd then continues by itself"
 
 
 def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str]:
@@ -396,7 +419,7 @@ def store_problem(node: int, name: str, state: str, way_out: str | None) -> Prob
         outlook = "no other node can restore them now" if way_out else "the other nodes are restoring them"
         fix = way_out or f"on {name}: clusterctl doctor"
         return error("quorum", node, f"the files on {name} are damaged: {outlook}", fix, code="store_damaged")
-    return error("quorum", node, f"{name} cannot write to its disk", f"on {name}: clusterctl doctor", code="disk_error")
+    return error("quorum", node, f"{name} cannot write to its disk", disk_hint(name), code="disk_error")
 
 
 def repair_hint(best: str, absent: list[str]) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from typing import Literal
 
 from clusterd import build
 from clusterd.config.schema import ClusterConfig
@@ -31,11 +32,16 @@ from clusterd.control.responses.status import Node as NodeShape
 from clusterd.handlers.cluster_problems import ClusterProblems
 from clusterd.handlers.device import device_column, device_status
 from clusterd.handlers.verdict import VerdictSummary
+from clusterd.node.give_way import Notice
 from clusterd.node.node import Node
 from clusterd.node.tolerance import TolerancePredictor
 from transport.ids import NO_RING, RingId
 
 STARVING = "messages from the other nodes do not reach this node, although its links are up"
+_GIVES_WAY: dict[Notice | None, Literal["disk_failed", "disk_recovering"]] = {
+    Notice.DISK_FAILED: "disk_failed",
+    Notice.DISK_WORKS: "disk_recovering",
+}
 
 
 def ring_text(ring_id: RingId) -> str | None:
@@ -131,6 +137,7 @@ class NodeViews:
                 "lag": srp.lag(listed.id) if listed.id in members else None,
                 "level": self._node.replica.levels.get(listed.id),
                 "qdevice": devices.get(listed.id),
+                "gives_way": _GIVES_WAY.get(self._node.give_way.notice_of(listed.id, self._now())),
                 "held_until": round(until + offset, 3) if (until := srp.held_down_until(listed.id)) else None,
                 "reason": f"keeps failing: may rejoin once stable for {hold:g} s"
                 if (hold := srp.hold_down_seconds(listed.id))

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING
 
 from clusterd.handlers.device_summary import nodes_without_arbiter, summarize
 from clusterd.handlers.may_fail import describe_tolerance
+from clusterd.handlers.problems import gives_way
 from clusterd.handlers.wording import join_names, number_word
 from quorum.options import QuorumOptions
+from quorum.reasons import GIVING_WAY
 from quorum.what_if import ClusterState, QuorumForecast
 
 if TYPE_CHECKING:
@@ -44,6 +46,8 @@ class VerdictSummary:
             return "Local mode: this node acts alone, whatever the other nodes do."
         if cluster.get("standalone"):
             return "This host is not in a cluster."
+        if gives_way(status):
+            return f"Not quorate: {GIVING_WAY}."
         if with_arbiter := summarize(status):
             return with_arbiter
         votes = quorum["votes"]

@@ -39,6 +39,7 @@ class NodeDevice(Service):
         self._events: deque[ShellRequest] = deque()
         self._context = context
         self._votequorum, self._replica = context.votequorum, context.replica
+        self._away = False
         self._change: ConfigurationChange | None = None
         self._store_vote: tuple[DeviceVote, object] | None = None  # the vote that the store has received
         self._published: tuple[VoteChanged, bool] | None = None  # the facts in this node's ArbiterView
@@ -49,7 +50,7 @@ class NodeDevice(Service):
     def on_config(self, config: ClusterConfig, now: float) -> None:
         """Apply a new configuration."""
         self._replica.set_device(config.device is not None, now)
-        if config.device is None:
+        if config.device is None or self._away:
             self.close(now)
             return
         context, totem = self._context, config.transport.totem
@@ -78,6 +79,14 @@ class NodeDevice(Service):
         if self.client is not None:
             configured = self._context.active_config.config.votes
             self.client.set_quorum(verdict.quorate, verdict.members, list(configured), now)
+
+    def set_away(self, away: bool, now: float) -> None:
+        """Set whether this node gives way (give_way.py). It then has no connection, so no arbiter can choose it."""
+        self._away = away
+        had_client = self.client is not None
+        self.on_config(self._context.active_config.config, now)
+        if away and had_client:  # or the barrier of the next ring would wait for a vote
+            self._votequorum.set_device(registered=True, alive=False, cast=False, name=NAME, ring_id=NO_RING, now=now)
 
     def close(self, now: float) -> None:
         """End the connection, because this node is leaving or no longer has an arbiter."""

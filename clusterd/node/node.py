@@ -227,11 +227,6 @@ class Node(Router):
         """The nodes that have been removed from the cluster and are still on record."""
         return self._reconfig.removed
 
-    def quorate(self, now: float) -> bool:
-        """Return True if this node has quorum now."""
-        self._check_lease(now)
-        return self.votequorum.quorate(now)
-
     def pump(self, now: float) -> None:
         """Handle the effects of calls that were made directly to `groups` or another part."""
         self._check_lease(now)
@@ -282,6 +277,7 @@ class Node(Router):
                 *(service.next_timeout() for service in self.services.values() if service is not self.replica),
                 self.snapshot_detector.next_timeout(),
                 self._housekeeping.next_timeout(),
+                self.give_way.next_timeout() if self.endpoint.running else None,
                 self._leave.next_timeout() if self._leave is not None else None,
                 self._disk_late_at,
             )
@@ -300,6 +296,8 @@ class Node(Router):
             self._log.warning("node: waiting for the disk to store the ring number; not joining the ring until it has")
         if self._leave is not None and self._leave.handle_timeout(now):
             self._goodbye(now)
+        if self.endpoint.running and now >= self.give_way.next_timeout():
+            self.give_way.handle_timeout(now)
         past_due = self.snapshot_detector.next_timeout()
         if past_due is not None and now >= past_due:
             self._check_restored(now)

@@ -19,9 +19,12 @@ from clusterd.node import stop_request, votes_view
 from clusterd.node.channels import CONFIG, DEVICE, GROUPS, QUORUM, STATUS, STOP, STORE, SYNC, Outbox
 from clusterd.node.device import NodeDevice
 from clusterd.node.events import GroupRoom, NodeEvent
+from clusterd.node.give_way import FIRST_BYTE as NOTICE
+from clusterd.node.give_way import GiveWay
 from clusterd.node.housekeeping import Housekeeping, concerns_housekeeping
 from clusterd.node.leave import RingLeave
 from clusterd.node.restored_snapshot import SnapshotDetector, SnapshotRestored
+from clusterd.node.tolerance import TolerancePredictor
 from clusterd.reconfig.active_config import ConfigApplied
 from clusterd.reconfig.catchup import FIRST_BYTE as HANDOVER
 from clusterd.reconfig.context import NodeContext
@@ -33,7 +36,16 @@ from quorum.reasons import refusal_reason
 from quorum.votequorum import Verdict
 from transport.endpoint import ReportedEvent
 from transport.errors import WireError
-from transport.events import Beat, ConfigurationChange, Delivery, PathChange, PeerMessage, Progress, RestoreSuspected
+from transport.events import (
+    Beat,
+    ConfigurationChange,
+    Delivery,
+    PathChange,
+    PeerMessage,
+    Persist,
+    Progress,
+    RestoreSuspected,
+)
 from transport.groups import Groups
 from transport.security.key_exchange import ClusterKeyReceived, RemovalNotice
 from transport.service import Multicast, Service
@@ -85,6 +97,8 @@ class Router:
         self.snapshot_detector = SnapshotDetector(context.me)
         self.groups = Groups(context.me, context.log)
         self.device = NodeDevice(context, now)
+        would_help = TolerancePredictor(self).would_write_without_failed_disks
+        self.give_way = GiveWay(context, self.device, would_help, now)
         self.services: dict[int, Service] = {
             GROUPS: self.groups,  # first, because corosync reports departed members before the verdict
             QUORUM: self.votequorum,
@@ -119,6 +133,11 @@ class Router:
         self._pump_due = False  # the verdict or the store has affected other parts since the last `_pump`
         self._room_wanted = False  # a GroupRoom event is due once there is room
         self._disk_late_at: float | None = None  # when to warn that the disk has not answered
+
+    def quorate(self, now: float) -> bool:
+        """Return True if this node has quorum now."""
+        self._check_lease(now)
+        return self.votequorum.quorate(now)
 
     def group_room(self) -> int:
         """Return how many bytes local group members may send now. If the result is 0, a GroupRoom event follows later.
@@ -270,6 +289,7 @@ class Router:
         self._housekeeping.on_store_event(event, now)
         self._pump_due = True
         self.device.on_store_status(now)
+        self.give_way.on_store_status(now)
         self._events.append(event)
 
     def _on_store_change(self, event: TreeChanged | TreeReplaced | Outcome, now: float) -> None:
@@ -297,6 +317,8 @@ class Router:
         elif isinstance(event, PeerMessage) and event.payload[:1] == _HANDOVER:
             self._reconfig.on_peer_message(event, now)
             self._drain(CONFIG, now)
+        elif isinstance(event, PeerMessage) and event.payload[:1] == NOTICE:
+            self.give_way.on_peer_message(event, now)
         elif isinstance(event, RestoreSuspected):
             if self.snapshot_detector.add_report(event.peer, now):
                 name = self.active_config.config.name_of(event.peer)
@@ -310,6 +332,8 @@ class Router:
                 self._drain(CONFIG, now)
             elif isinstance(event, RemovalNotice):
                 self.votequorum.on_removal(now)
+            elif isinstance(event, Persist) and self.endpoint.running and not self.endpoint.srp.reserved:
+                self.give_way.on_ring_numbers_used_up(now)
             self._events.append(event)
 
     def _beat(self, beat: Beat, now: float) -> None:

@@ -12,18 +12,21 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from cfs.replication.forecast import StoreForecast
 from cfs.replication.witness import DeviceVote
 from clusterd.node import arbiter_view, votes_view
 from clusterd.node.arbiter_view import ArbiterView, decode_view
-from clusterd.node.node import Node
 from quorum.device.types import Algorithm
 from quorum.device.witness import judge
 from quorum.messages import Flag
 from quorum.what_if import Numbers, QuorumForecast
-from transport.ids import NodeId
+from transport.ids import NO_RING, NodeId
 from transport.witness import Reason, WitnessAnswer
+
+if TYPE_CHECKING:
+    from clusterd.node.router import Router
 
 ARBITER = 0
 """Stands for the arbiter among the nodes that fail."""
@@ -100,10 +103,11 @@ class _Arbiter:
 class TolerancePredictor:
     """Predicts for one node. The result is computed again only if something has changed that it depends on."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Router) -> None:
         self._node = node
         self._facts: object = None
         self._tolerance = Tolerance()
+        self._without_disks: tuple[object, bool] = None, False  # the facts, and the prediction
 
     def predict(self, now: float) -> Tolerance:
         """Return the failures that the cluster tolerates now, as far as this node knows."""
@@ -118,6 +122,24 @@ class TolerancePredictor:
             self._facts = facts
             self._tolerance = _Failures(node.votequorum.forecast(numbers), store, arbiter).tolerance()
         return self._tolerance
+
+    def would_write_without_failed_disks(self) -> bool:
+        """Return True if the members with working disks would write in a ring of their own (give_way.py).
+
+        This is no promise. So an arbiter of version 0.3.0, which does not report the state of its disk, is trusted.
+        """
+        node, store, arbiter = self._node, self._node.replica.forecast(held_up=True), self._arbiter()
+        quorum = node.votequorum.status()
+        if store is None or store.stores.ring != quorum.verdict.ring_id:
+            return False
+        if arbiter is not None and (answer := arbiter.answer) is not None and answer.has_record is None:
+            arbiter = replace(arbiter, answer=replace(answer, can_write=True, has_record=answer.record.ring != NO_RING))
+        numbers = self._numbers()
+        facts = quorum, node.active_config.config.quorum, store, arbiter, numbers
+        if facts != self._without_disks[0]:
+            failures = _Failures(node.votequorum.forecast(numbers), store, arbiter)
+            self._without_disks = facts, failures.obstacle(sorted(store.failed_disks)) is None
+        return self._without_disks[1]
 
     def _numbers(self) -> dict[NodeId, Numbers]:
         node, options = self._node, self._node.active_config.config.quorum
@@ -157,7 +179,7 @@ class _Failures:
     def tolerance(self) -> Tolerance:
         kinds = self._kinds()
         nodes = tuple(sorted(node for kind in kinds for node in self._spare(kind)))
-        arbiter = None if self._arbiter is None else self._obstacle([ARBITER]) is None
+        arbiter = None if self._arbiter is None else self.obstacle([ARBITER]) is None
         if self._quorum.standing.device and self._quorum.options.votes_of_device:
             kinds.append([ARBITER])
         count = int(nodes == self._members and ([ARBITER] not in kinds or bool(arbiter)))
@@ -165,17 +187,17 @@ class _Failures:
         while count + 1 < too_many:  # fewer failures are never worse, so the number is found by bisection
             middle = (count + too_many) // 2
             cases = list(islice(_combinations(kinds, middle), _MOST_CASES + 1))
-            if len(cases) <= _MOST_CASES and all(self._obstacle(lost) is None for lost in cases):
+            if len(cases) <= _MOST_CASES and all(self.obstacle(lost) is None for lost in cases):
                 count = middle
             else:
                 too_many = middle
-        found = [self._obstacle(lost) for lost in islice(_combinations(kinds, count + 1), _MOST_CASES)]
+        found = [self.obstacle(lost) for lost in islice(_combinations(kinds, count + 1), _MOST_CASES)]
         obstacle = next((each for each in found if each is not None and each is not Obstacle.VOTES), Obstacle.VOTES)
         return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle))
 
     def _spare(self, kind: list[NodeId]) -> list[NodeId]:
         """Return the members of this kind that may fail alone. If one may, so may all that have no more votes."""
-        return kind[bisect_left(kind, True, key=lambda node: self._obstacle([node]) is None) :]
+        return kind[bisect_left(kind, True, key=lambda node: self.obstacle([node]) is None) :]
 
     def _kinds(self) -> list[list[NodeId]]:
         """Return the members in groups that differ only in their votes, those with the most votes first."""
@@ -197,7 +219,7 @@ class _Failures:
             return tuple(node for node in self._members if node not in self._arbiter.reached)
         return ()
 
-    def _obstacle(self, lost: Sequence[NodeId]) -> Obstacle | None:
+    def obstacle(self, lost: Sequence[NodeId]) -> Obstacle | None:
         """Return why writes would stop if these failed at once, or None if they would go on."""
         left = tuple(node for node in self._members if node not in lost)
         has_arbiter = self._arbiter is not None and ARBITER not in lost

@@ -27,7 +27,11 @@ def _has_udp_offload() -> bool:
         return supports_gso(probe) and set_gro(probe, True)
 
 
-HARDWARE: dict[str, Callable[[], bool]] = {"UDP offload": _has_udp_offload, "FUSE": Path("/dev/fuse").exists}
+HARDWARE: dict[str, Callable[[], bool]] = {
+    "UDP offload": _has_udp_offload,
+    "FUSE": Path("/dev/fuse").exists,
+    "loop devices": Path("/dev/loop-control").exists,
+}
 """Devices and features of the kernel that no package can provide."""
 
 

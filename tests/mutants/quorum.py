@@ -19,7 +19,7 @@ MUTANTS: list[Mutant] = [
         "A process that was paused reports its last verdict without checking the lease.",
         also=(
             (
-                "clusterd/node/node.py",
+                "clusterd/node/router.py",
                 '        """Return True if this node has quorum now."""\n        self._check_lease(now)\n',
                 '        """Return True if this node has quorum now."""\n',
             ),

@@ -64,6 +64,7 @@ class ModelNode:
     table: dict[int, Entry] = field(default_factory=dict)
     quorum: int = 0
     total: int = 0
+    abstaining: bool = False
     quorate: bool = False
     wfa: bool = False
     first: bool = True
@@ -153,6 +154,9 @@ class ModelNode:
         self._verdict()
 
     def _verdict(self) -> None:
+        if self.abstaining:
+            self.quorate = False
+            return
         here = self.in_state_member()
         mine = self.table[self.me]
         if self.wfa:
@@ -321,6 +325,12 @@ class ModelNode:
             mine.expected = max(mine.expected, self._configured(self.newcomer))
             self.quorate, self.wfa = False, True
             self.recalculate(False)
+
+    def abstain(self, abstaining: bool) -> None:
+        """Give way, or return. Without an arbiter, the node then waits for the others. Not part of votequorum."""
+        self.abstaining = abstaining
+        self.wfa = self.wfa or not self.options.device_address
+        self.recalculate(False)
 
     def window(self) -> None:
         if self.timer:

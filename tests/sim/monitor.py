@@ -71,11 +71,12 @@ class Monitor:
         self._clock.after(SAMPLE, self._sample_again)
 
     def hold_down_left(self) -> float:
-        """Return for how many seconds the members will still keep out a node that failed repeatedly."""
+        """Return for how many seconds the members will still lack a node that failed repeatedly, or gave way."""
         left = 0.0
         for host in self._hosts.values():
             if host.node is not None:
                 ends = [host.node.endpoint.srp.held_down_until(other) for other in self._hosts]
+                ends.append(host.node.give_way.returns_at)
                 left = max([left, *(end - host.now() for end in ends if end is not None)])
         return left
 

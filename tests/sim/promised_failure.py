@@ -2,7 +2,8 @@
 
 Up to two lasting faults are drawn, such as a node that is off, a full disk, or an arbiter that some nodes cannot reach.
 Once the cluster is stable, every member of one ring predicts what may fail. Then one of them, several, or the arbiter
-lose power, and tests/sim/checkers/predictions.py compares the outcome.
+lose power, and tests/sim/checkers/predictions.py compares the outcome. Sometimes only the disk of a node that may
+fail does so, and the others must write all the same (L6).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ STEP = 0.25  # seconds between two attempts to write
 
 NODE_FAULTS = {"kill": 4, "disk-full": 2, "disk-broken": 1, "disk-hung": 2, "blank": 1, "partition": 2, "partial": 1}
 ARBITER_FAULTS = {"device-cut": 6, "device-one-way": 2, "device-power": 2, "device-disk": 3, "device-lost": 4}
+DISK_FAILURES = ("", "", "", "", "disk-full", "disk-broken", "disk-hung")  # instead of a promised power failure
 _ENDING = ("blank", "device-lost")  # the machine starts again, with an empty disk
 _SLOW = ("disk-full", "disk-broken", "disk-hung", "device-disk", "device-lost")
 
@@ -41,7 +43,11 @@ def run(cluster: Cluster) -> int:
     predicted = predict(cluster, _choose_ring(cluster, random))
     if predicted:
         failed = _choose_failure(random, predicted)
-        predictions.check(fail(cluster, predicted, failed))
+        disk = plan.random("failed disk").choice(DISK_FAILURES)
+        if disk and len(failed) == 1 and all(failed[0] in tolerance.nodes for tolerance in predicted.values()):
+            predictions.check_disk_failure(fail(cluster, predicted, failed, disk))
+        else:
+            predictions.check(fail(cluster, predicted, failed))
     return len(predicted)
 
 
@@ -51,13 +57,22 @@ def predict(cluster: Cluster, nodes: Sequence[NodeId]) -> dict[NodeId, Tolerance
     return {host.me: TolerancePredictor(host.node).predict(host.now()) for host in hosts if host.node is not None}
 
 
-def fail(cluster: Cluster, predicted: dict[NodeId, Tolerance], failed: tuple[NodeId, ...]) -> Experiment:
-    """Cut the power of these nodes, and let the other predicting nodes try to write."""
+def fail(
+    cluster: Cluster, predicted: dict[NodeId, Tolerance], failed: tuple[NodeId, ...], disk: str = ""
+) -> Experiment:
+    """Cut the power of these nodes, and let the other predicting nodes try to write.
+
+    disk: a kind of fault that strikes their disks instead.
+    """
     clock, started = cluster.clock, cluster.clock.now
-    cluster.log(f"predictions: {predicted}; power fails: {failed}")
+    cluster.log(f"predictions: {predicted}; {disk or 'power fails'}: {failed}")
     for node in failed:
         if node == ARBITER:
             cluster.arbiter.kill(power=True)
+        elif disk:
+            storage = cluster.hosts[node].storage
+            storage.store.full, storage.store.broken = disk == "disk-full", disk == "disk-broken"
+            storage.hang(disk == "disk-hung")
         else:
             cluster.hosts[node].kill(power=True)
     survivors = [cluster.hosts[node] for node in predicted if node not in failed]

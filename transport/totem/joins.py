@@ -50,6 +50,7 @@ class View:
                  proves nothing, because the disk may have been lost.
     stamp:       increases whenever the reported state changes.
     row:         the nodes it can reach in both directions.
+    votes:       its votes; one less while it is unable to work.
     ring:        the last ring it installed.
     primary:     the last ring in which it was a member of the primary.
     received_at: the time at which the reporting node last received a message from the described node, on this node's

@@ -46,6 +46,8 @@ class Membership:
         self._lost: set[NodeId] = set()  # nodes that have failed since the ring last needed no others
         self.reserve = RingSeqReserve(ring_seq_reserved, ctx.events.append)
         self._lacks_ring_seq = False  # no ring seq could be stored, so no ring can contain this node
+        self.withdrawn = False
+        """True while this node stays out of all other nodes' rings (see Srp.set_withdrawn)."""
         self.merging = MergeDetection(ctx, self.views)
         self.installed: Installed | None = None
         self.reachable: frozenset[NodeId] = frozenset()
@@ -238,7 +240,7 @@ class Membership:
         row = self.reachable.intersection(self.ctx.nodes) - {self.ctx.me} - suspended
         if self.may_hold_down:
             row -= self.hold_downs.nodes()
-        if self._lacks_ring_seq or self.ctx.me in suspended:
+        if self._lacks_ring_seq or self.withdrawn or self.ctx.me in suspended:
             row = frozenset()
         own = self.views.own
         if row == own.row:
@@ -265,6 +267,8 @@ class Membership:
         phase = self.phase
         assert isinstance(phase, Operational)
         held_down = self.hold_downs.nodes() if self.may_hold_down else frozenset()
+        if self.withdrawn:  # a node that gathers would assume that a silent one wants to join, and wait for it
+            held_down = self.reachable
         to = self.merging.announcement_targets(phase.ring.members, now, held_down)
         if to:
             self.ctx.out.append(Send(tuple(sorted(to)), self.make_join(False, now).encode(now), "merge"))

@@ -61,6 +61,7 @@ class Srp:
         self._membership = Membership(self._ctx, ring_seq_reserved, now)
         self._running = False  # between start() and leave()
         self._leaving = False
+        self._impaired = False
         self._claim: tuple[RingId, int | None, tuple[NodeId, ...]] | None = None  # set but not yet passed to the ring
         self._now = now
         self._due: float | None = None  # the last deadline returned
@@ -217,6 +218,32 @@ class Srp:
         if self._running:
             self._membership.set_self_sufficient(sufficient, now)
 
+    def set_withdrawn(self, withdrawn: bool, now: float) -> None:
+        """Set whether this node stays in a ring of its own. To the other nodes, it then seems to reach none of them."""
+        self._check_overdue(now)
+        self._on_input()
+        membership = self._membership
+        membership.withdrawn = withdrawn
+        if self._running:
+            membership.update_row(now)
+            if withdrawn:
+                membership.enter_gather("this node gives way", now)
+
+    def set_impaired(self, impaired: bool, now: float) -> None:
+        """Set whether this node is unable to work. It then loses ties in the choice of cliques."""
+        self._check_overdue(now)
+        self._on_input()
+        self._impaired = impaired
+        own = self._membership.views.own
+        votes, own.votes = own.votes, self._weight
+        if own.votes != votes and self._running:
+            self._membership.publish_view(now)
+
+    @property
+    def _weight(self) -> int:
+        """The votes that this node has in the choice of cliques. A flag would be lost on earlier versions."""
+        return max(0, self._ctx.nodes[self._ctx.me] - self._impaired)
+
     def set_frame_budget(self, size: int) -> None:
         """Set the largest frame size that reaches all peers unfragmented. Values below LEAST_FRAME are raised to it."""
         self._on_input()
@@ -292,7 +319,7 @@ class Srp:
         if isinstance(membership.phase, Operational | Recovery):
             membership.phase.ring.configure(config)
         own = membership.views.own
-        votes, own.votes = own.votes, nodes[ctx.me]
+        votes, own.votes = own.votes, self._weight
         membership.views.on_own_change()
         affected = membership.forget_nodes(gone)
         if affected and self._running:

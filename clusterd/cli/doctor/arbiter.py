@@ -20,6 +20,7 @@ CLOCK_WARNING = 10.0
 def arbiter(facts: NodeFacts) -> Finding:
     from clusterd.client import ClientError, Denied
     from clusterd.handlers.device_summary import setup_command
+    from clusterd.handlers.problems import gives_way
     from clusterd.setup.quorum_device import is_far
 
     if facts.status is None:
@@ -27,6 +28,8 @@ def arbiter(facts: NodeFacts) -> Finding:
     device = facts.status.get("qdevice")
     if device is None:
         return _without_arbiter(facts.status, facts.lab)
+    if gives_way(facts.status):
+        return skipped("this node does not connect to it while it gives way")
     if device["state"] == "off" and device["casting"]:
         return skipped("corosync-qdevice casts its votes")
     if device["state"] == "off":

@@ -9,7 +9,7 @@ import time
 from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import format_size, printable
-from clusterd.handlers.problems import disk_problem
+from clusterd.handlers.problems import disk_hint, disk_problem
 from clusterd.host import owner
 
 _SYNCS = 20
@@ -48,6 +48,8 @@ def speed(facts: NodeFacts) -> Finding:
         return skipped(f"{state} does not exist or is not accessible")
     if not os.access(state, os.W_OK):
         return skipped(f"only root and the daemon's user may write to {state}")
+    if facts.status is not None and facts.status["store"]["state"] == "disk_error":  # a write might never return
+        return problem(f"the daemon cannot write to {state}", disk_hint(facts.status["node"]["name"]))
     durations = []
     path = f"{state}/.doctor-{os.getpid()}"
     try:

@@ -50,8 +50,10 @@ class Node(TypedDict):
     level:      the highest store level (cfs/limits.py) that a member supports; None if unknown.
     qdevice:    the column `Qdevice` of corosync-quorumtool, such as A,V,NMW; None if no quorum device is configured or
                 the node is not a member.
+    gives_way:  why a running node stays outside the ring: `disk_failed`, or `disk_recovering` until its disk has worked
+                for long enough; otherwise None.
 
-    Older daemons omit the last four.
+    Older daemons omit the last five.
     """
 
     id: int
@@ -65,6 +67,7 @@ class Node(TypedDict):
     reason: NotRequired[str | None]
     level: NotRequired[int | None]
     qdevice: NotRequired[str | None]
+    gives_way: NotRequired[Literal["disk_failed", "disk_recovering"] | None]
 
 
 class Nodes(TypedDict):

@@ -295,6 +295,15 @@ def test_disk_speed_and_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         assert disk.space(patient(tmp_path)).state == state
 
 
+def test_a_disk_that_the_daemon_cannot_write_to_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """A thread that writes to a frozen file system cannot be killed, so the command would never end."""
+    facts = patient(tmp_path)
+    assert facts.status is not None
+    facts.status["store"]["state"] = "disk_error"
+    monkeypatch.setattr(os, "fsync", lambda fd: pytest.fail("it writes"))
+    assert disk.speed(facts).state == "problem"
+
+
 def test_scheduling_and_memory(tmp_path: Path):
     """This test process has neither real-time priority nor locked memory, like a daemon started without its unit."""
     found = patient(tmp_path)

@@ -9,7 +9,8 @@ record. Each seed checks that
 - Q1: at most one part of the cluster is quorate at any time,
 - S1: no primary opens without a write that was acknowledged,
 - L1: after all failures the cluster writes again, and then also after either half of it has died. The nodes
-  learn if the arbiter's disk fails or recovers.
+  learn if the arbiter's disk fails or recovers,
+- L6: in a quarter of the seeds, disks also fail and their nodes give way. At the end, the others outlive one that does.
 """
 
 from __future__ import annotations
@@ -209,8 +210,11 @@ class World(AbstractCluster):
 
     def stores_of(self, ring: Ring) -> Stores:
         disks = [(node, self.nodes[node].disk) for node in sorted(ring.members)]
+        good = {node for node, disk in disks if disk is not None}
+        if ring.primary is None and 2 * len(good) == self.total:  # the arbiter must not record a half that cannot write
+            good = {node for node in good if not self.nodes[node].sick}
         standings = tuple(
-            StoreStanding(node, 1, disk is not None, 0, NO_RING if disk is None else proven(node, disk))
+            StoreStanding(node, 1, node in good, 0, NO_RING if disk is None else proven(node, disk))
             for node, disk in disks
         )
         return Stores(ring.id, ORIGIN, 1, self.total, standings)
@@ -284,6 +288,34 @@ class World(AbstractCluster):
             case "arbiter" if self.arbiter is not None:
                 self.stop_arbiter()
 
+    def change_a_disk(self) -> None:
+        """Let a disk fail or recover. Its node may give way at any time: safety must not depend on its judgment."""
+        node = self.random.choice(list(self.nodes.values()))
+        node.sick = self.random.random() < 0.6
+        self.log(f"the disk of {node.id} {'fails' if node.sick else 'works'}")
+        self.set_away(node, self.random.random() < (0.5 if node.sick else 0.2))
+
+    def set_away(self, node: Node, away: bool) -> None:
+        if away and not node.away:
+            self.log(f"{node.id} gives way")
+            self.disconnect(node)
+            node.voted = NO_RING
+        node.away = away
+
+    def outlive_a_disk(self) -> None:
+        """Let one disk fail. Then either the network splits into halves, or its node gives way."""
+        sick, *others = self.random.sample(list(self.nodes.values()), self.total)
+        sick.sick = True
+        if self.random.random() < 0.5:
+            part = {node.id for node in (sick, *others[: self.total // 2 - 1])}
+            self.cuts |= {(a, b) for a in self.nodes for b in self.nodes if (a in part) != (b in part)}
+        else:
+            for node in others[: self.total // 2 - 1]:
+                self.kill(node)
+            self.set_away(sick, True)
+        self.run(2.0)
+        self.expect_writes(4.0, f"although only the disk of node {sick.id} had failed")
+
     def kill(self, node: Node) -> None:
         self.log(f"{node.id} dies")
         self.flush(node)
@@ -354,14 +386,17 @@ def run(seed: int, trace: bool = False) -> None:
     world.run(3.0)
     if seed % 16 in (0, 1):
         world.outlive_the_record()
+    has_sick_disks = seed % 16 >= 12
     end = world.now + FAULTS
     while world.now < end:
         world.fail()
+        if has_sick_disks and world.random.random() < 0.5:
+            world.change_a_disk()
         world.run(world.random.choice((0.2, 0.5, 1.0, 2.0)))
     world.failing = False
     world.cuts.clear()
     for node in world.nodes.values():
-        node.paused_until = 0.0
+        node.paused_until, node.sick, node.away = 0.0, False, False
         world.start(node)
     if world.disks_lost:
         world.run(SETTLED)
@@ -370,6 +405,9 @@ def run(seed: int, trace: bool = False) -> None:
     if seed % PROBED == 0:
         world.expect_truth()
         world.expect_truth()
+    if has_sick_disks:
+        world.outlive_a_disk()
+        return
     for node in world.random.sample(sorted(world.nodes), world.total // 2):
         world.kill(world.nodes[node])
     world.expect_writes(4.0, "although only half of the nodes had died")

@@ -55,6 +55,8 @@ class AbstractCluster:
     # --- rings -------------------------------------------------------------------------------------------------------
 
     def connected(self, one: NodeId, other: NodeId) -> bool:
+        if any(self.nodes[node].away for node in (one, other) if node):
+            return False
         return (one, other) not in self.cuts and (other, one) not in self.cuts
 
     def groups(self, running: list[Node]) -> dict[NodeId, frozenset[NodeId]]:
@@ -124,7 +126,7 @@ class AbstractCluster:
     def is_quorate(self, node: Node) -> bool:
         """Return True if the votes suffice and enough members have answered lately; with the device, all of them."""
         ring = node.ring
-        if ring is None or not ring.is_complete:
+        if ring is None or not ring.is_complete or node.away:
             return False
         alive = 1 + sum(1 for other, beat in node.beats.items() if other in ring.members and self.now < beat + LEASE)
         needed = (self.total + self.device_votes) // 2 + 1
@@ -157,14 +159,19 @@ class AbstractCluster:
         witnessed = 2 * len(disks) == self.total
         if witnessed and not any(self.has_vote(node) for node in members):
             return
+        working = [node.id for node in members if not node.sick]
+        if not (disks.keys() <= {*working} if witnessed else 2 * len(working) > self.total):
+            return
         base = leading_log(disks, self.total)
         if missing := self.acknowledged - writes_of(base):
             raise Broken("S1", f"at {self.now:.1f}: ring {ring.id} of {sorted(ring.members)} opens without {missing}")
-        ready = tuple(disks) if witnessed else tuple(node.id for node in members)
+        ready = tuple(disks) if witnessed else tuple(working)
         if self.random.random() < 0.2:  # a member is still catching up
             late = self.nodes[self.random.choice(sorted(disks))]
             pairs = enumerate(zip(disks[late.id], base, strict=False))
             same = next((index for index, (old, new) in pairs if old != new), min(len(disks[late.id]), len(base)))
+            if late.sick:
+                return
             late.disk = max(
                 disks[late.id], base[: self.random.randint(same, len(base))], key=lambda log: log[same:] != ()
             )
@@ -177,7 +184,7 @@ class AbstractCluster:
 
     def flush(self, node: Node) -> None:
         """Write the open primary's log to the node's disk, or only a part of it if the disk is slow."""
-        ring = node.ring
+        ring = None if node.sick else node.ring
         if ring is not None and ring.primary is not None and node.id in ring.on_disk and node.disk is not None:
             size = len(ring.primary)
             if self.failing:

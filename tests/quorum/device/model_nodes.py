@@ -60,9 +60,13 @@ class Node:
     beats:    other node -> when it last answered this node in the present ring.
     voted:    the ring for which it has the arbiter's vote.
     good_at:  when the newest request that the arbiter answered was sent.
+    sick:     its disk keeps its content, but stores nothing more.
+    away:     it gives way: it stays in a ring of its own, without quorum or a connection to the arbiter.
     """
 
     id: NodeId
+    sick: bool = False
+    away: bool = False
     disk: Log | None = ()
     up: bool = True
     paused_until: float = 0.0

@@ -56,3 +56,10 @@ def check(experiment: Experiment) -> None:
         if experiment.went_on and not promised and not is_excused:
             text = f"node {node} said that {what} may not fail ({tolerance.obstacle.value}), but the writes went on"
             raise Violation(experiment.at, NAME, text)
+
+
+def check_disk_failure(experiment: Experiment) -> None:
+    """Check that the failure of a disk does not stop a cluster that could lose its node (L6). Raises Violation."""
+    if not experiment.went_on:
+        text = f"node {experiment.failed[0]} may fail, but the failure of its disk stopped the writes"
+        raise Violation(experiment.at, "L6", text)

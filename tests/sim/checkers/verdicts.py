@@ -121,6 +121,7 @@ class Follower:
             "set_votes": lambda node, value: self._multicasts.append(SetVotes(node, value)),
             "cancel_wait_for_all": lambda: self._multicasts.append(CancelWait()),
             "on_removal": self._removed,
+            "set_abstaining": self._abstain,
             "prepare_leave": self._leave,
             "on_leave": self._left,
         }
@@ -319,6 +320,11 @@ class Follower:
     def _removed(self, now: float) -> None:
         self._at(now)
         self.model.removed()
+
+    def _abstain(self, abstaining: bool, now: float) -> None:
+        self._at(now)
+        self.model.abstain(abstaining)
+        self._was_told = self._was_told and not abstaining
 
     def _leave(self) -> None:
         if self.model.options.allow_downscale and self.model.members:

@@ -19,7 +19,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     story = pyfuncitem.funcargs.get("story")
     if not isinstance(story, Story):
         return None
-    broken = story.run(pyfuncitem.obj)
+    broken = story.run(pyfuncitem.obj, **pyfuncitem.callspec.params if hasattr(pyfuncitem, "callspec") else {})
     for count in story.fork.counts:
         pyfuncitem.user_properties.append((KEY, f"{pyfuncitem.name}: {count}"))
     if broken is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from clusterd.node.give_way import Notice
 from clusterd.node.node import Node
 from clusterd.reconfig.trial_record import TrialState
 from tests.sim.arbiter.machine import ArbiterMachine
@@ -112,6 +113,10 @@ class Queries:
     def state(self, node: NodeId) -> str:
         """Return `Store:` of `clusterctl status`: synced, syncing, damaged or disk_error."""
         return self._running(node).replica.status().state
+
+    def notice(self, node: NodeId, other: NodeId) -> Notice | None:
+        """Return what `node` knows about the disk of a node that stays outside its ring."""
+        return self._running(node).give_way.notice_of(other, self._host(node).now())
 
     def version(self, node: NodeId) -> int:
         """Return config_version of the active configuration."""

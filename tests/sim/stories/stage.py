@@ -90,8 +90,8 @@ class Stage(Cluster):
         clock.run(started + 1.0)
         self.workload.stop()
         clock.run(started + liveness.RING_WITHIN)
-        while (left := self.monitor.hold_down_left()) > 0:
-            clock.run(clock.now + left + liveness.RING_WITHIN)
+        while (end := self.monitor.last_hold_down_end() + liveness.RING_WITHIN) > clock.now:
+            clock.run(end)
             started = clock.now - liveness.RING_WITHIN
         liveness.check_ring(clock.now, self.administrator.listed(), self.node_states())
         clock.run(started + liveness.STORE_WITHIN)

@@ -74,12 +74,12 @@ class Story:
         if self.play is not None:
             self.play.finish()
 
-    def run(self, teller: Teller) -> Violation | None:
+    def run(self, teller: Teller, **parameters: object) -> Violation | None:
         """Run the story, and return the first broken promise, or None. In a copy (branches.py) this does not return."""
         collecting = gc.isenabled()
         gc.disable()  # a run keeps nearly all its objects until the end, so garbage collection finds nothing
         try:
-            broken = self._run(teller)
+            broken = self._run(teller, parameters)
         finally:
             if collecting:
                 gc.enable()
@@ -87,9 +87,9 @@ class Story:
             self.fork.finish_story(broken)
         return broken
 
-    def _run(self, teller: Teller) -> Violation | None:
+    def _run(self, teller: Teller, parameters: dict[str, object]) -> Violation | None:
         try:
-            teller(self)
+            teller(self, **parameters)
             self.finish()
         except Violation as violation:
             return violation
@@ -102,7 +102,7 @@ class Story:
         return None
 
 
-Teller = Callable[[Story], None]
+Teller = Callable[..., None]
 
 
 def _line_of(error: AssertionError, teller: Teller) -> str:

@@ -402,6 +402,7 @@ def test_one_connection_to_the_arbiter_is_enough_for_a_half(story: Story) -> Non
     s.run(3.0)
     s.split([1, 2], [3, 4])
     s.until(lambda: s.quorate() == {1, 2}, "a vote for the half with a connection")
+    s.ready(1, 2)
     s.acked(2, "x")
 
 

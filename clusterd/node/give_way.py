@@ -1,0 +1,216 @@
+"""Takes a node out of the ring while its disk keeps the other members from writing, and brings it back.
+
+Of two members, both must store each write. So a node that is up, but cannot write, stops the other one, although its
+death would not. It therefore *gives way*: it renounces its quorum and the arbiter's vote, and stays in a ring of its
+own. To the others that is a failure like any other, so no rule of quorum, arbiter or store has an exception for it.
+Nothing has to be written for it. docs/protocol-store.md, "Giving way", has the rules.
+
+Giving way costs this node its locks and protected guests. So it does so only if the others would then write, and it
+returns early if they do not, or if it no longer holds them up. It asks them with a `Notice` outside the ring.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import IntEnum
+from math import inf
+
+from clusterd.node.device import NodeDevice
+from clusterd.reconfig.context import NodeContext
+from transport.events import PeerMessage
+from transport.ids import NodeId
+
+PROBE_INTERVAL = 30.0
+"""Seconds between probes of the disk. Without them, an idle node would learn of a failure only when it is needed."""
+GRACE = 3.0
+"""Seconds for which a disk must have failed or hung before its node gives way."""
+STEADY = 1.0
+"""Seconds for which a disk must work before its failure counts as over."""
+HOLD_FIRST, HOLD_MAX, FORGET = 10.0, 60.0, 300.0
+"""Seconds for which the disk must work if the node gives way again within FORGET seconds. It doubles each time."""
+PATIENCE = 5.0
+"""Seconds, plus two token timeouts, after which the node returns if the others do not write without it."""
+RETRY_FIRST, RETRY_MAX = 10.0, 600.0
+"""Seconds until the node gives way again after that has not helped. It doubles each time."""
+FIRST_BYTE = b"\x62"
+_HEAD = FIRST_BYTE + b"\x01"  # with the version
+_CHECK_INTERVAL, _NOTICE_INTERVAL, _NOTICE_VALID = 0.25, 1.0, 3.0
+
+
+class Notice(IntEnum):
+    """A message between a node with a failed disk and a node outside its ring. The last three answer the first two."""
+
+    DISK_FAILED = 1
+    DISK_WORKS = 2
+    """The sender stays away until its disk has worked for long enough."""
+    STAY_AWAY = 3
+    """The sender writes, and could not if the receiver were a member."""
+    WELCOME = 4
+    """The sender would also write if the receiver were a member."""
+    NOT_WRITING = 5
+
+
+@dataclass(slots=True)
+class _Absence:
+    """The time outside the ring.
+
+    hold:      seconds for which the disk must work.
+    return_at: the time from which the node returns if the others do not write.
+    helped:    the others have written meanwhile.
+    """
+
+    since: float
+    hold: float
+    return_at: float
+    helped: bool = False
+
+
+class GiveWay:
+    """Watches this node's disk, and decides when the node leaves the ring and returns.
+
+    would_help: returns True if the members with working disks would write in a ring of their own.
+    """
+
+    def __init__(self, context: NodeContext, device: NodeDevice, would_help: Callable[[], bool], now: float) -> None:
+        self._context = context
+        self._replica, self._endpoint = context.replica, context.endpoint
+        self._device = device
+        self._would_help = would_help
+        self._absence: _Absence | None = None
+        self._failed = False
+        self._changed_at = -inf  # when `_failed` changed
+        self._trouble_since = -inf  # a disk that works only for moments stays in the same trouble
+        self._hold, self._returned_at = 0.0, -inf
+        self._retry, self._retry_at = 0.0, -inf
+        self._check_at, self._notice_at, self._probe_at = inf, -inf, now + PROBE_INTERVAL
+        self._outside: dict[NodeId, tuple[Notice, float]] = {}  # the last notice of other nodes, and when it expires
+
+    @property
+    def away_since(self) -> float | None:
+        """The time at which this node left the ring; None unless it gives way."""
+        return None if self._absence is None else self._absence.since
+
+    @property
+    def returns_at(self) -> float | None:
+        """The time at which this node returns if its disk keeps working; None unless it waits for that time."""
+        return None if self._absence is None or self._failed else self._changed_at + self._absence.hold
+
+    def notice_of(self, node: NodeId, now: float) -> Notice | None:
+        """Return DISK_FAILED or DISK_WORKS if this or another node stays outside the ring because of its disk."""
+        if node == self._context.me:
+            return None if self._absence is None else self._own_notice
+        notice, until = self._outside.get(node, (None, -inf))
+        return notice if now < until and node not in self._endpoint.srp.members else None
+
+    # -- input -----------------------------------------------------------------------------------------------
+
+    def on_store_status(self, now: float) -> None:
+        failed = bool(self._replica.disk_trouble())
+        if failed == self._failed:
+            return
+        if failed and now >= self._changed_at + STEADY:
+            self._trouble_since = now
+        self._failed, self._changed_at, self._check_at = failed, now, now
+
+    def on_ring_numbers_used_up(self, now: float) -> None:
+        """Probe the disk at once. If it has failed, this node cannot join the next ring, and should say why."""
+        self._probe_at = now
+
+    def on_peer_message(self, message: PeerMessage, now: float) -> None:
+        """Handle a notice. Unknown ones are ignored, because a later version may send them."""
+        sender, payload = message.sender, message.payload
+        kind = payload[len(_HEAD)] if payload.startswith(_HEAD) and len(payload) > len(_HEAD) else 0
+        if kind in (Notice.DISK_FAILED, Notice.DISK_WORKS):
+            self._outside[sender] = Notice(kind), now + _NOTICE_VALID
+            if sender not in self._endpoint.srp.members:
+                self._send(sender, self._answer_to(sender), now)
+        elif self._absence is not None:
+            self._on_answer(self._absence, kind, now)
+
+    def next_timeout(self) -> float:
+        return min(self._check_at, self._probe_at)
+
+    def handle_timeout(self, now: float) -> None:
+        if now >= self._probe_at:
+            self._probe_at = now + (PROBE_INTERVAL if self._absence is None else STEADY / 2)
+            if len(self._context.active_config.config.votes) > 1:  # nobody relies on the disk of a single node
+                self._replica.probe_disk(now)
+        if now < self._check_at:
+            return
+        in_trouble = self._failed or now < self._changed_at + STEADY
+        self._endpoint.srp.set_impaired(in_trouble, now)
+        self._endpoint.request_poll()
+        if self._absence is None:
+            is_due = self._failed and now >= max(self._trouble_since + GRACE, self._retry_at)
+            if is_due and self._replica.holds_up_writes and self._would_help():
+                self._leave(now)
+        elif (returns_at := self.returns_at) is not None and now >= returns_at:
+            self._return("its disk works again", now)
+        if (self._failed or self._absence is not None) and now >= self._notice_at:
+            self._notify_outsiders(now)
+        self._check_at = now + _CHECK_INTERVAL if in_trouble or self._absence is not None else inf
+
+    # -- leaving and returning -------------------------------------------------------------------------------
+
+    def _leave(self, now: float) -> None:
+        is_again = now < self._returned_at + FORGET
+        self._hold = min(max(2 * self._hold, HOLD_FIRST), HOLD_MAX) if is_again else STEADY
+        self._absence = _Absence(now, self._hold, now + self._patience)
+        self._probe_at = now
+        self._context.log.warning(
+            "node: giving way, so that the other nodes can write: "
+            f"this node returns once its disk has worked for {self._hold:g} s"
+        )
+        self._set_away(True, now)
+
+    def _on_answer(self, absence: _Absence, kind: int, now: float) -> None:
+        if kind == Notice.STAY_AWAY:
+            absence.helped, absence.return_at, self._retry = True, now + self._patience, 0.0
+        elif not self._endpoint.srp.reserved:
+            return  # joining would need a write to the disk
+        elif kind == Notice.WELCOME:
+            self._return("the other nodes can write without its disk", now)
+        elif kind == Notice.NOT_WRITING and now >= absence.return_at:
+            if not absence.helped:
+                self._retry = min(max(2 * self._retry, RETRY_FIRST), RETRY_MAX)
+                self._retry_at = now + self._retry
+            self._return("the other nodes cannot write without it either, and may need its vote", now)
+
+    def _return(self, reason: str, now: float) -> None:
+        self._absence, self._returned_at = None, now
+        self._context.log.info(f"node: returning to the ring: {reason}")
+        self._set_away(False, now)
+
+    def _set_away(self, away: bool, now: float) -> None:
+        """Renounce the verdict first: with some options it would otherwise last while the others write."""
+        self._context.votequorum.set_abstaining(away, now)
+        self._device.set_away(away, now)
+        self._endpoint.srp.set_withdrawn(away, now)
+        self._endpoint.request_poll()
+
+    @property
+    def _patience(self) -> float:
+        return PATIENCE + 2 * self._context.active_config.config.transport.totem.token
+
+    # -- notices ---------------------------------------------------------------------------------------------
+
+    @property
+    def _own_notice(self) -> Notice:
+        return Notice.DISK_FAILED if self._failed else Notice.DISK_WORKS
+
+    def _notify_outsiders(self, now: float) -> None:
+        """Inform the nodes outside the ring, also if this node cannot join them for lack of a stored ring number."""
+        srp, self._notice_at = self._endpoint.srp, now + _NOTICE_INTERVAL
+        members = srp.members if srp.phase == "operational" else ()
+        for node in sorted(self._endpoint.links.reachable().difference(members)):
+            self._send(node, self._own_notice, now)
+
+    def _answer_to(self, node: NodeId) -> Notice:
+        if self._replica.write_refusal() is not None:
+            return Notice.NOT_WRITING
+        return Notice.WELCOME if self._replica.tolerates_failed_disk(node) else Notice.STAY_AWAY
+
+    def _send(self, node: NodeId, notice: Notice, now: float) -> None:
+        self._endpoint.send_to_peer(node, _HEAD + bytes((notice,)), now)
+        self._endpoint.request_poll()

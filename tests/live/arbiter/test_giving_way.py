@@ -1,0 +1,104 @@
+"""Two nodes and an arbiter as real processes, with a real file system that is full, read-only or frozen (L6)."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.clusterd.qnetd.conftest import arbiter
+from tests.harness.cluster import Cluster
+from tests.harness.waiting import wait_until
+from tests.live.arbiter.test_quorum_device import arbitrated
+from tests.live.store.test_full_disk import fill_disk
+
+__all__ = ["arbiter", "arbitrated"]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.timeout(120),
+    pytest.mark.needs("root", "mkfs.ext4", "fsfreeze"),
+    pytest.mark.hardware("loop devices"),
+]
+WITHIN = 10.0  # seconds until the other node writes again
+
+
+def run(*words: str | Path) -> None:
+    subprocess.run(words, check=True, capture_output=True)
+
+
+@pytest.fixture
+def disk(arbitrated: Cluster, tmp_path: Path) -> Iterator[Path]:
+    """Give node 1, which would win a tie, a small ext4 as its state directory, and return that directory."""
+    place, image = arbitrated.state_dir(1), tmp_path / "disk.img"
+    arbitrated.stop(1)
+    kept = place.rename(place.with_name("kept"))
+    place.mkdir()
+    run("mkfs.ext4", "-q", "-m", "0", "-e", "remount-ro", image, "8M")
+    run("mount", "-o", "loop", image, place)
+    try:
+        shutil.copytree(kept, place, dirs_exist_ok=True)
+        arbitrated.start(1)
+        wait_until(lambda: arbitrated.status(1)["may_fail"]["nodes"] == [1, 2], "that either node may fail")
+        yield place
+    finally:
+        with suppress(Exception):
+            arbitrated.kill(1)
+        run("umount", "-l", place)
+
+
+@contextmanager
+def full(place: Path) -> Iterator[None]:
+    ballast = fill_disk(place)
+    yield
+    ballast.unlink()
+
+
+@contextmanager
+def frozen(place: Path) -> Iterator[None]:
+    run("fsfreeze", "--freeze", place)
+    try:
+        yield
+    finally:
+        run("fsfreeze", "--unfreeze", place)
+
+
+def writes_again(cluster: Cluster) -> None:
+    """Write on node 2 until that succeeds without node 1."""
+    started = time.monotonic()
+    with cluster.client(2) as client:
+        wait_until(lambda: client.put("file", bytes(20_000))["durable_on"] == [2], "a write without node 1")
+    assert time.monotonic() < started + WITHIN
+    for node in (1, 2):
+
+        def problems(node: int = node) -> list[tuple[str, int | None]]:
+            return [(one["code"], one["node"]) for one in cluster.status(node)["problems"]]
+
+        wait_until(lambda: ("node_gives_way", 1) in problems(), "the explanation")
+        assert "node_offline" not in dict(problems())
+    assert (
+        cluster.status(1)["verdict"] == "Not quorate: this node gives way to the others, because its disk has failed."
+    )
+
+
+@pytest.mark.parametrize("trouble", [pytest.param(full, marks=pytest.mark.system), frozen])
+def test_a_node_gives_way_and_returns_by_itself(
+    arbitrated: Cluster, disk: Path, trouble: Callable[[Path], AbstractContextManager[None]]
+) -> None:
+    pid = arbitrated.pid(1)
+    with trouble(disk):
+        writes_again(arbitrated)
+        assert arbitrated.status(1)["qdevice"]["host"]
+    arbitrated.wait_complete()
+    arbitrated.wait_equal()
+    assert arbitrated.pid(1) == pid
+
+
+def test_a_node_with_a_read_only_file_system_gives_way(arbitrated: Cluster, disk: Path) -> None:
+    """As after an I/O error, ext4 refuses all writes until it is mounted again."""
+    run("mount", "-o", "remount,abort", disk)
+    writes_again(arbitrated)
