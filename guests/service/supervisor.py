@@ -226,7 +226,7 @@ class Supervisor:
         fix = "If the original cluster is off: clusterctl guest release"
         for vmid in own:  # one problem for all of them
             self._host.set_trouble(
-                vmid, "held", Trouble("warning", text, fix, "guests_held") if vmid == own[0] else None
+                vmid, "held", Trouble("warning", text, fix, code="guests_held") if vmid == own[0] else None
             )
 
     def _forget_troubles(self, view: _View) -> None:

@@ -72,7 +72,7 @@ def programs(facts: NodeFacts) -> Finding:
     if (answer := facts.query("programs")) is None:
         return skipped(facts.query_error)
     for one in compat.find_problems(answer, own_host=True):
-        return warning(one["text"], one["fix"] or "clusterctl compat status")
+        return Finding("warning", one["text"], one["fix"] or "clusterctl compat status", one["code"])
     if not answer["connected"] and not replaced_units.is_wanted():
         return skipped("clusterd-compat is not installed")
     return ok(f"{len({one['pid'] for one in answer['connected']})} programs for corosync and pmxcfs are connected")

@@ -31,6 +31,8 @@ def status(context: CommandContext) -> int:
 
         for one in answer.get("problems", ()):
             one["fix"] = one["fix"] and adapt_commands(context, one["fix"])
+        if "verdict" in answer:
+            answer["verdict"] = adapt_commands(context, answer["verdict"])
         return render.status(answer)
 
     context.print_answer(answer, human)

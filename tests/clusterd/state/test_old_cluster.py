@@ -48,6 +48,7 @@ def test_the_tree_of_a_listed_standalone_host_is_quarantined(
     old_cluster.quarantine_standalone_tree(place, now, logging.getLogger("oldstate"))
     assert old.exists() is kept
     assert len(list((place.state / "store" / FOLDER).glob("*/store/log"))) == (0 if kept else 1)
+    assert [item.planned for item in list_discarded(place.state / "store")] == ([] if kept else [True])
 
 
 def test_an_interrupted_start_names_no_quarantined_store(tmp_path: Path, caplog: pytest.LogCaptureFixture):

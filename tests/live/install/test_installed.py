@@ -322,9 +322,11 @@ def check_redirections(writer: NamespaceHost, reader: NamespaceHost) -> None:
 
 
 def find_warnings(host: NamespaceHost) -> list[str]:
-    """Return the findings of `doctor` that need attention, except those about this machine's disk."""
+    """Return the findings of `doctor` that need attention, except for this machine's disk and the missing arbiter."""
     checks = json.loads(host.run(CTL, "doctor", "--json").stdout)["checks"]
-    return [row["message"] for row in checks if row["state"] in ("warning", "problem") and "disk" not in row["name"]]
+    return [
+        row["message"] for row in checks if row["code"] not in (None, "arbiter_missing") and "disk" not in row["name"]
+    ]
 
 
 def wait_until_complete(*nodes: NamespaceHost) -> None:
