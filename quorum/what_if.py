@@ -26,6 +26,7 @@ from transport.ids import NodeId
 
 _MOST_SUMS = 2000  # limit on the sums of votes tried for an even split
 Kind = tuple[int, bool]
+Ring = tuple[NodeId, ...]
 
 
 class Numbers(NamedTuple):
@@ -97,7 +98,7 @@ class QuorumForecast:
         self.members = tuple(sorted(standing.votes))
         self._name_of = name_of
         self._known: dict[tuple[bool, tuple[Kind, ...]], Outcome] = {}
-        self._quorate: dict[tuple[frozenset[NodeId], bool], frozenset[NodeId]] = {}
+        self._quorate: dict[tuple[Ring, bool, Ring], frozenset[NodeId]] = {}
         for self._past in Past:
             present = self._present_electorate(self.members[0])
             if present.quorate == standing.quorate:
@@ -131,14 +132,17 @@ class QuorumForecast:
         """
         return self._after(next(node for node in self.members if node in members), members, device)
 
-    def quorate_in(self, members: Collection[NodeId], device: bool) -> frozenset[NodeId]:
-        """Return those of `members` that would be quorate in a ring of them all. Their own numbers may differ."""
-        key = frozenset(members), device
+    def quorate_in(self, members: Ring, device: bool, via: Ring = ()) -> frozenset[NodeId]:
+        """Return those of `members` that would be quorate in a ring of them all. Their own numbers may differ.
+
+        via: a ring that forms first.
+        """
+        key = members, device, via
         if key not in self._quorate:
-            self._quorate[key] = self._find_quorate(members, device)
+            self._quorate[key] = self._find_quorate(*key)
         return self._quorate[key]
 
-    def _find_quorate(self, members: Collection[NodeId], device: bool) -> frozenset[NodeId]:
+    def _find_quorate(self, members: Ring, device: bool, via: Ring) -> frozenset[NodeId]:
         # Counting takes milliseconds in a large cluster, and options matter only near half of the votes.
         votes, numbers = sum(self.standing.votes[node] for node in members), self.standing.numbers.values()
         if numbers and all(votes >= one.quorum and 2 * votes > one.expected for one in numbers):
@@ -152,7 +156,7 @@ class QuorumForecast:
         quorate: set[NodeId] = set()
         for group in groups.values():  # reports are counted in the order of node ids, so the two ends stand for a group
             observers = (group[0], group[-1]) if len(groups) > 1 else group[:1]
-            if all(self._after(node, members, device).quorate for node in observers):
+            if all(self._after(node, members, device, via).quorate for node in observers):
                 quorate.update(group)
         return frozenset(quorate)
 
@@ -214,11 +218,12 @@ class QuorumForecast:
 
     # -- simulation ------------------------------------------------------------------------------------------
 
-    def _after(self, observer: NodeId, members: Collection[NodeId], device: bool | None) -> Outcome:
+    def _after(self, observer: NodeId, members: Collection[NodeId], device: bool | None, via: Ring = ()) -> Outcome:
         electorate = self._present_electorate(observer)
         if observer in self.standing.numbers:
             electorate.own.expected, electorate.quorum = self.standing.numbers[observer]
-        self._form(electorate, members, self.standing.device if device is None else device)
+        for ring in filter(None, (via, members)):
+            self._form(electorate, ring, self.standing.device if device is None else device)
         return self._outcome(electorate)
 
     def _by_impact(self) -> list[NodeId]:

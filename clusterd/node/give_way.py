@@ -33,6 +33,8 @@ PATIENCE = 5.0
 """Seconds, plus two token timeouts, after which the node returns if the others do not write without it."""
 RETRY_FIRST, RETRY_MAX = 10.0, 600.0
 """Seconds until the node gives way again after that has not helped. It doubles each time."""
+KEY = "clusterd/gives-way"
+"""The status value that a member has while its disk has failed, and it would give way if the others needed that."""
 FIRST_BYTE = b"\x62"
 _HEAD = FIRST_BYTE + b"\x01"  # with the version
 _CHECK_INTERVAL, _NOTICE_INTERVAL, _NOTICE_VALID = 0.25, 1.0, 3.0
@@ -140,6 +142,7 @@ class GiveWay:
             return
         in_trouble = self._failed or now < self._changed_at + STEADY
         self._endpoint.srp.set_impaired(in_trouble, now)
+        self._context.node_status.update_value(KEY, b"\x01" if self._failed and now >= self._retry_at else b"", now)
         self._endpoint.request_poll()
         if self._absence is None:
             is_due = self._failed and now >= max(self._trouble_since + GRACE, self._retry_at)

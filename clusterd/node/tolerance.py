@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING
 
 from cfs.replication.forecast import StoreForecast
 from cfs.replication.witness import DeviceVote
-from clusterd.node import arbiter_view, votes_view
+from clusterd.node import arbiter_view, give_way, votes_view
 from clusterd.node.arbiter_view import ArbiterView, decode_view
 from quorum.device.types import Algorithm
 from quorum.device.witness import judge
 from quorum.messages import Flag
-from quorum.what_if import Numbers, QuorumForecast
+from quorum.what_if import Numbers, QuorumForecast, Ring
 from transport.ids import NO_RING, NodeId
 from transport.witness import Reason, WitnessAnswer
 
@@ -117,10 +117,11 @@ class TolerancePredictor:
         if not is_quorate or store is None or store.stores.ring != quorum.verdict.ring_id:
             return Tolerance(arbiter=None if config.device is None else False, obstacle=Obstacle.NO_WRITES)
         arbiter, numbers = self._arbiter(), self._numbers()
-        facts = quorum, config.quorum, store, arbiter, numbers
+        yielding = frozenset(each for each in store.failed_disks if node.node_status.get_value(each, give_way.KEY))
+        facts = quorum, config.quorum, store, arbiter, numbers, yielding
         if facts != self._facts:
             self._facts = facts
-            self._tolerance = _Failures(node.votequorum.forecast(numbers), store, arbiter).tolerance()
+            self._tolerance = _Failures(node.votequorum.forecast(numbers), store, arbiter, yielding).tolerance()
         return self._tolerance
 
     def would_write_without_failed_disks(self) -> bool:
@@ -137,7 +138,7 @@ class TolerancePredictor:
         numbers = self._numbers()
         facts = quorum, node.active_config.config.quorum, store, arbiter, numbers
         if facts != self._without_disks[0]:
-            failures = _Failures(node.votequorum.forecast(numbers), store, arbiter)
+            failures = _Failures(node.votequorum.forecast(numbers), store, arbiter, frozenset())
             self._without_disks = facts, failures.obstacle(sorted(store.failed_disks)) is None
         return self._without_disks[1]
 
@@ -168,9 +169,12 @@ class TolerancePredictor:
 
 
 class _Failures:
-    """Tries failures of the present ring."""
+    """Tries failures of the present ring. yielding: the members that would give way because of their disks."""
 
-    def __init__(self, quorum: QuorumForecast, store: StoreForecast, arbiter: _Arbiter | None) -> None:
+    def __init__(
+        self, quorum: QuorumForecast, store: StoreForecast, arbiter: _Arbiter | None, yielding: frozenset[NodeId]
+    ) -> None:
+        self._yielding = yielding
         self._quorum = quorum
         self._store = store
         self._arbiter = arbiter
@@ -207,7 +211,7 @@ class _Failures:
         for node in sorted(self._members, key=lambda node: -votes[node]):
             known = None if arbiter is None else (node in arbiter.reached, node in arbiter.unbroken, node in holders)
             kind = node == self._quorum.breaker, numbers.get(node), self._store.kind(node, votes[node]), known
-            groups.setdefault(kind, []).append(node)
+            groups.setdefault((kind, node in self._yielding), []).append(node)
         return list(groups.values())
 
     def _concerns(self, obstacle: Obstacle) -> tuple[NodeId, ...]:
@@ -230,17 +234,21 @@ class _Failures:
         vote, refusal = self._vote(left) if has_arbiter else (DeviceVote.NONE, Obstacle.VOTES)
         if self._writes(self._store, left, vote):
             return None
+        if (rest := tuple(node for node in left if node not in self._yielding)) and rest != left:
+            then = self._vote(rest)[0] if vote is not DeviceVote.NONE else vote
+            if self._writes(self._store, rest, then, via=left):
+                return None
         return self._store_obstacle(left, has_arbiter) or refusal
 
-    def _writes(self, store: StoreForecast, left: tuple[NodeId, ...], vote: DeviceVote) -> bool:
-        """Return True if a ring of these members would write with this vote of the arbiter."""
+    def _writes(self, store: StoreForecast, left: Ring, vote: DeviceVote, via: Ring = ()) -> bool:
+        """Return True if a ring of these members would write with this vote of the arbiter. via: the ring before it."""
         arbiter = self._arbiter
-        quorate = self._quorum.quorate_in(left, device=vote is DeviceVote.WITNESS)
+        quorate = self._quorum.quorate_in(left, vote is DeviceVote.WITNESS, via)
         if arbiter is not None and vote in (DeviceVote.FOREIGN, DeviceVote.UNANNOUNCED):
-            quorate |= self._quorum.quorate_in(left, device=True) & arbiter.reached  # each needs a vote of its own
+            quorate |= self._quorum.quorate_in(left, True, via) & arbiter.reached  # each needs a vote of its own
         return store.can_write(left, quorate, vote, () if arbiter is None else arbiter.unbroken)
 
-    def _store_obstacle(self, left: tuple[NodeId, ...], has_arbiter: bool) -> Obstacle | None:
+    def _store_obstacle(self, left: Ring, has_arbiter: bool) -> Obstacle | None:
         """Return why these members could not write even with the vote of a witness, or None."""
         store, vote = self._store, DeviceVote.WITNESS if has_arbiter else DeviceVote.NONE
         if self._writes(store, left, vote):
@@ -253,7 +261,7 @@ class _Failures:
             return Obstacle.STALE_COPY
         return Obstacle.VOTERS if self._quorum.quorate_in(left, has_arbiter) == frozenset(left) else Obstacle.VOTES
 
-    def _vote(self, left: tuple[NodeId, ...]) -> tuple[DeviceVote, Obstacle]:
+    def _vote(self, left: Ring) -> tuple[DeviceVote, Obstacle]:
         """Return the arbiter's vote for a ring of these members, and the obstacle if that vote does not suffice."""
         arbiter = self._arbiter
         assert arbiter is not None
@@ -268,7 +276,7 @@ class _Failures:
         return (DeviceVote.WITNESS, Obstacle.VOTERS) if refusal is None else (DeviceVote.NONE, refusal)
 
 
-def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: tuple[NodeId, ...]) -> Obstacle | None:
+def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: Ring) -> Obstacle | None:
     """Return why a witness would not vote for a ring of these members, or None if it would."""
     stores = store.stores_in(left)
     if judge(None, stores).vote:  # more than half of the data needs neither the record nor the disk

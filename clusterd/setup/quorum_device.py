@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
 VOTE_TIMEOUT = 30.0
 """Seconds within which the arbiter must vote for all nodes."""
+_SETTLING_TIME = 3.0  # seconds in which the arbiter stores its first record, and all nodes learn of it
 _FAR = 0.5
 """A round trip of this many seconds noticeably delays a failover."""
 _MAX_CERTIFICATE = 4096  # bytes
@@ -316,14 +317,16 @@ def _without_vote(status: Status) -> list[str]:
 
 
 def _wait_for_votes(client: Client) -> None:
-    """Wait until the arbiter votes for all nodes. Raises Failed."""
-    deadline = time.monotonic() + VOTE_TIMEOUT
+    """Wait until the arbiter votes for all nodes, and `status` can tell what that is worth. Raises Failed."""
+    deadline, settled_at = time.monotonic() + VOTE_TIMEOUT, 0.0
     while True:
         status = client.status()
         missing = _without_vote(status)
         if not missing:
-            return
-        if time.monotonic() > deadline:
+            settled_at = settled_at or time.monotonic() + _SETTLING_TIME
+            if "tolerance" not in status or status["tolerance"]["obstacle"] == "votes" or time.monotonic() > settled_at:
+                return
+        elif time.monotonic() > deadline:
             device = status.get("qdevice")
             reason = f": {device['reason']}" if device and device["reason"] else ""
             text = f"after {VOTE_TIMEOUT:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from clusterd.config.schema import ClusterConfig
-    from clusterd.control.responses.device import QuorumDevice
+    from clusterd.control.responses.status import Status
     from clusterd.setup.quorum_device import Arbiter
     from quorum.device.credentials import DeviceCredentials
 
@@ -51,9 +51,9 @@ def setup(context: CommandContext) -> int:
             return 0
         quorum_device.set_up(client, arbiter, credentials, steps, steps.warn)
         audit.log(client, f"the arbiter {arbiter.host} was set up")
-        device = client.qdevice()["qdevice"]
-    answer |= {"qdevice": device, "changed": steps.done, "warnings": steps.warnings}
-    context.print_answer(answer, lambda: f"Done. {_outcome(device)}")
+        status = client.status()
+    answer |= {"qdevice": status.get("qdevice"), "changed": steps.done, "warnings": steps.warnings}
+    context.print_answer(answer, lambda: f"Done. {_outcome(status)}")
     return 0
 
 
@@ -72,10 +72,10 @@ def _explain_lms(context: CommandContext, nodes: int, steps: Steps) -> None:
     confirm("Use lms? (yes/no)", bool(context["yes"]))
 
 
-def _outcome(device: QuorumDevice | None) -> str:
-    if device is None or not device["votes"]:
+def _outcome(status: Status) -> str:
+    if (device := status.get("qdevice")) is None or not device["votes"]:
         return "The arbiter stands by: it gets a vote when the nodes have an even number of votes."
-    return "To see what may fail now, run: clusterctl explain quorum"
+    return printable(status.get("verdict", ""))
 
 
 def _signed_by_hand(

@@ -79,7 +79,8 @@ def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> N
             if deadline is not None and time.monotonic() >= deadline:
                 text = f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}"
                 raise Timeout(
-                    f"{text}; nothing was changed", "start the missing nodes, or run clusterctl restart again"
+                    f"{text}; nothing was changed",
+                    "repair what clusterctl status reports, or accept that: clusterctl stop, then clusterctl start",
                 )
             time.sleep(_INTERVAL)
 

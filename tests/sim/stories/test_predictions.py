@@ -88,6 +88,15 @@ def test_a_full_disk_uses_up_the_spare_node(story: Story) -> None:
     assert not survives(s, 2, obstacle=Obstacle.DISK)
 
 
+def test_a_node_may_fail_if_the_one_with_the_full_disk_would_give_way(story: Story) -> None:
+    """Three nodes with two disks cannot write, but the two healthy ones and the arbiter can."""
+    s = with_arbiter(story, 4)
+    s.fill_disk(4)
+    s.acked(1, "x")
+    s.run(4.0)
+    assert survives(s, 2, obstacle=Obstacle.DISK)
+
+
 def test_the_node_with_the_full_disk_may_fail(story: Story) -> None:
     s = story(3)
     s.formed()
