@@ -105,13 +105,18 @@ def _names(status: Status, nodes: Sequence[int]) -> list[str]:
 
 
 def witness_problem(status: Status, repair_hint: str | None = None) -> Problem | None:
-    """Return the problem if this part of the cluster lacks the newest writes.
+    """Return the problem if this part of the cluster lacks the newest writes, or the arbiter cannot tell.
 
     repair_hint: what to do if they were in the damaged store of a member.
     """
     device = status.get("qdevice")
     witness = None if device is None else device["witness"]
-    if device is None or witness is None or witness["reason"] != "no_holder" or status["store"]["writable"]:
+    if device is None or witness is None or status["store"]["writable"]:
+        return None
+    if witness["reason"] == "no_record":
+        fix = "start the other nodes; if they are lost for good, clusterctl recover"
+        return error(CHECK, None, missing_vote(status, device), fix, code="arbiter_record_missing")
+    if witness["reason"] != "no_holder":
         return None
     text = missing_vote(status, device)
     fix = "start that node; if it is lost for good, clusterctl recover"

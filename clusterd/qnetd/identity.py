@@ -12,6 +12,7 @@ from pathlib import Path
 
 from clusterd.client.errors import Failed, UsageError
 from clusterd.qnetd import state
+from transport.io import spare_files
 from transport.io.failures import log_child_failure
 from transport.io.files import write_durably
 
@@ -52,11 +53,29 @@ class Identity:
         return True
 
 
-def load_identity(directory: Path) -> Identity:
-    """Load the certificates, or create them. Raises Failed and OSError."""
-    path = directory / state.IDENTITY
-    if not path.exists():
+def load_identity(files: state.StateDirectory) -> Identity:
+    """Load the certificates, restore them from their spare, or create them. Raises Failed and OSError."""
+    path = files.path / state.IDENTITY
+    data, spare = spare_files.read_file(path), spare_files.read_spare(path)
+    if data is None and spare is None:
         write_durably(path, _run("create"))
+    elif spare is not None and (data is None or spare_files.is_damaged_copy(data, spare) or not _can_load(path)):
+        files.keep(state.IDENTITY, spare)
+    identity = _load(path)
+    files.keep(state.IDENTITY, path.read_bytes())
+    return identity
+
+
+def _can_load(path: Path) -> bool:
+    try:
+        _load(path)
+    except (Failed, OSError):
+        return False
+    return True
+
+
+def _load(path: Path) -> Identity:
+    """Raises Failed if the file is damaged, and OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.num_tickets = 0  # nodes stay connected, so they do not resume sessions

@@ -55,7 +55,7 @@ async def _serve(listening: socket.socket, state: Path, path: str, log: Log) -> 
     errors = InternalErrors(stop, log)
     loop.set_exception_handler(errors.handle)
     files = StateDirectory(state, log)
-    registry = Registry(load_identity(state), files, log)
+    registry = Registry(load_identity(files), files, log)
     server = ArbiterServer(Arbiter(files.read_records(), clock(), log), registry, files, log)
     port = listening.getsockname()[1]
     local = await LocalSocket(server, port).start(path)

@@ -6,7 +6,9 @@
     records/NAME     the last vote for half of a cluster's data (quorum/device/arbiter.py)
     records/disk.probe  written every 30 s, and never read (quorum/device/disk.py)
 
-All files but the first and the last have a checksum. A damaged file counts as missing.
+All files but the first and the last have a checksum. The first three have a spare (transport/io/spare_files.py), from
+which they are restored at the start. A damaged record counts as missing: the arbiter then votes only for more than half
+of the data, and makes a new one.
 """
 
 from __future__ import annotations
@@ -16,8 +18,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from transport.checksum import append_checksum
+from transport.checksum import CHECKSUM_BYTES, append_checksum, strip_checksum
 from transport.core import Log
+from transport.io import spare_files
 from transport.io.files import read_state_file, write_durably
 
 IDENTITY, TOKENS, CLUSTERS, RECORDS = "identity.pem", "tokens", "clusters", "records"
@@ -39,8 +42,24 @@ class StateDirectory:
         self._thread = ThreadPoolExecutor(1, "files")
 
     def read(self, name: str) -> bytes | None:
-        """Return the content of a file without its checksum, or None if it is missing or damaged. Raises OSError."""
-        return read_state_file(self.path / name, self._log)
+        """Return the content of a file without its checksum, or None if it and its spare are lost. Raises OSError."""
+        path = self.path / name
+        data = spare_files.read_intact(path, _has_checksum)
+        if data is None:
+            return read_state_file(path, self._log)  # quarantines it
+        self.keep(name, data)
+        return strip_checksum(data)
+
+    def keep(self, name: str, data: bytes) -> None:
+        """Restore a file or its spare if it differs from `data`, the intact content. Failures are only logged."""
+        path = self.path / name
+        try:
+            if spare_files.read_file(path) != data:
+                self._log.warning(f"state: {path} is missing or damaged: restoring it from its spare; check the disk")
+                spare_files.replace_damaged(path, data)
+            spare_files.update_spare(path, data, self._log)
+        except OSError as error:
+            self._log.error(f"state: cannot write {path} and its spare: {error.strerror or error}")
 
     def read_clusters(self) -> dict[str, bytes]:
         """Return the content of all intact files in CLUSTERS, by cluster. Raises OSError."""
@@ -49,14 +68,16 @@ class StateDirectory:
 
     def read_records(self) -> dict[str, bytes]:
         """Return the files in RECORDS, by cluster. The core checks and adds their checksums. Raises OSError."""
-        return {cluster: (self.path / file_of(RECORDS, cluster)).read_bytes() for cluster in self._names(RECORDS)}
+        paths = {cluster: self.path / file_of(RECORDS, cluster) for cluster in self._names(RECORDS)}
+        return {cluster: spare_files.read_file(path) or b"" for cluster, path in paths.items()}
 
     def _names(self, folder: str) -> list[str]:
-        return sorted(_cluster_of(one.name) for one in (self.path / folder).iterdir() if not one.suffix)
+        files = (self.path / folder).iterdir()
+        return sorted({_cluster_of(one.stem) for one in files if one.suffixes in ([], [spare_files.SPARE])})
 
     async def write(self, name: str, content: bytes) -> None:
         """Replace a file with `content` and a checksum. Return once it is on disk. Raises OSError."""
-        await self._run(name, lambda: write_durably(self.path / name, append_checksum(content)))
+        await self._run(name, lambda: spare_files.write_both(self.path / name, append_checksum(content)))
 
     async def write_record(self, name: str, data: bytes) -> None:
         """Replace a file with `data`, which already has a checksum. Return once it is on disk.
@@ -67,7 +88,7 @@ class StateDirectory:
 
     async def delete(self, name: str) -> None:
         """Delete a file if it exists. Raises OSError."""
-        await self._run(name, lambda: (self.path / name).unlink(missing_ok=True))
+        await self._run(name, lambda: spare_files.remove_both(self.path / name))
 
     async def _run(self, name: str, work: Callable[[], None]) -> None:
         """Run a change on the thread. Log the first of several failures, and the next success."""
@@ -90,6 +111,10 @@ class StateDirectory:
 def file_of(folder: str, cluster: str) -> str:
     """Return the name of a cluster's file in CLUSTERS or RECORDS. It has no dots, which begin the suffixes."""
     return f"{folder}/{cluster.replace('%', '%25').replace('/', '%2F').replace('.', '%2E')}"
+
+
+def _has_checksum(data: bytes) -> bool:
+    return append_checksum(data[:-CHECKSUM_BYTES]) == data
 
 
 def _cluster_of(name: str) -> str:

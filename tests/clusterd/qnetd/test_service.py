@@ -236,6 +236,7 @@ def test_damaged_certificates_are_named(arbiter: RunningArbiter):
     arbiter.stop()
     path = arbiter.state / "identity.pem"
     path.write_text(path.read_text().replace("MIG", "MIH", 1))
+    path.with_suffix(".pem.spare").unlink()
     command = [sys.executable, "-m", "clusterd.qnetd", "--state", str(arbiter.state), "--port", "0"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 1

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.qnetd import state
 from clusterd.qnetd.state import CLUSTERS, StateDirectory, file_of
+from tests.harness.damage import DAMAGES
 from tests.transport.security.world import ListLog
 from transport.core import SilentLog
+from transport.io import spare_files
 
 
 @pytest.mark.parametrize(
@@ -22,22 +23,34 @@ async def test_any_name_is_a_file(name: str, tmp_path: Path):
     await files.write(file_of(CLUSTERS, name), b"content")
     await files.write(file_of(CLUSTERS, "other"), b"")
     assert files.read_clusters() == {name: b"content", "other": b""}
-    assert len(list((tmp_path / CLUSTERS).iterdir())) == 2
+    assert len(list((tmp_path / CLUSTERS).iterdir())) == 4
     await files.delete(file_of(CLUSTERS, name))
     assert files.read_clusters() == {"other": b""}
     files.close()
 
 
 async def test_a_damaged_file_counts_as_missing(tmp_path: Path):
-    """A damaged record is renamed and reported, and an incomplete write is ignored."""
+    """Without its spare, a damaged file is renamed and reported, and an incomplete write is ignored."""
     log = ListLog()
     files = StateDirectory(tmp_path, log)
     await files.write(file_of(CLUSTERS, "prod"), b"content")
     path = tmp_path / CLUSTERS / "prod"
     path.write_bytes(path.read_bytes().replace(b"t", b"d", 1))
+    spare_files.spare_of(path).unlink()
     path.with_name("other.new").write_bytes(b"half")
     assert files.read_clusters() == {} == files.read_clusters()
     assert [line for line in log.lines if "damaged" in line] == log.lines != []
+    files.close()
+
+
+@pytest.mark.parametrize("kind", DAMAGES)
+async def test_a_damaged_file_is_restored_from_its_spare(tmp_path: Path, kind: str):
+    files = StateDirectory(tmp_path, SilentLog())
+    await files.write(file_of(CLUSTERS, "prod"), b"content")
+    path = tmp_path / CLUSTERS / "prod"
+    before = path.read_bytes()
+    DAMAGES[kind](path)
+    assert files.read_clusters() == {"prod": b"content"} and path.read_bytes() == before
     files.close()
 
 
@@ -50,7 +63,7 @@ async def test_a_full_disk_is_reported_once(tmp_path: Path, monkeypatch: pytest.
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patched:
-        patched.setattr(state, "write_durably", fail)
+        patched.setattr(spare_files, "write_durably", fail)
         for _ in range(3):
             with pytest.raises(OSError, match="No space left"):
                 await files.write("tokens", b"")

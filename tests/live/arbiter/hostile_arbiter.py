@@ -17,9 +17,11 @@ from pathlib import Path
 
 from clusterd.qnetd.__main__ import STATE_DIRECTORY
 from clusterd.qnetd.identity import load_identity
+from clusterd.qnetd.state import StateDirectory
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import DEFAULT_PORT, Vote
 from quorum.device.wire import KINDS, SUPPORTED_MESSAGES, SUPPORTED_OPTIONS, Kind, Message, Tls, decode, encode
+from transport.core import SilentLog
 from transport.ids import RingId
 
 _VOTE = encode(Message(Kind.VOTE_INFO, seq=1, vote=Vote.ACK, ring=RingId(999_999, 1)))
@@ -71,7 +73,7 @@ def accepted(init: Message) -> Message:
 
 
 def main() -> None:
-    context = load_identity(Path(STATE_DIRECTORY)).context
+    context = load_identity(StateDirectory(Path(STATE_DIRECTORY), SilentLog())).context
     server = socket.create_server(("", DEFAULT_PORT))
     while True:
         threading.Thread(target=serve, args=(server.accept()[0], context, sys.argv[1]), daemon=True).start()
