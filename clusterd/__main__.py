@@ -1,7 +1,8 @@
 """Implements the daemon's command line.
 
 Exit codes: 0 after leaving the ring, or if --check finds no error; 2 if the command line, the configuration or a key
-file is invalid; 1 for any other error. Configuration errors are written to stderr as FILE:LINE: MESSAGE.
+file is invalid, or a file needs `clusterctl recover`; 1 for any other error. Configuration errors are written to stderr
+as FILE:LINE: MESSAGE.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import LEVELS, configure_logging, threshold
 from clusterd.host.memory import disable_pydantic_plugins, release_startup_memory
-from clusterd.state.config_files import key_paths, read_config, read_keys
+from clusterd.state.config_files import NodeFiles, key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
 
 if TYPE_CHECKING:
@@ -95,6 +96,8 @@ def main(argv: list[str] | None = None) -> int:
             return run_alone(options, log)
         if not options.check and not restore_interrupted_join(options, log):
             return 0
+        if not options.check and (code := repair_files(options, log)):
+            return code
         # A check is as strict as a change to a running cluster. The daemon starts in spite of unknown names.
         config = read_config(options.config, options.state, options.node, strict=options.check)
     except ConfigError as error:
@@ -126,12 +129,38 @@ def restore_interrupted_join(options: argparse.Namespace, log: Log) -> bool:
 
     Return False if this host was not a node before the join, and therefore has no configuration to start with.
     """
-    if not (options.state / "before-joining" / "journal").exists():
+    if not (options.state / "before-joining").exists():
         return True
     from clusterd.setup.undo.unfinished_join import restore_at_start
     from clusterd.state.node_paths import NodePaths
 
     return restore_at_start(NodePaths(options.config, options.state, options.socket), log.warning)
+
+
+def repair_files(options: argparse.Namespace, log: Log) -> int:
+    """Restore damaged files from their copies. Return 0, or the exit code if the daemon cannot start."""
+    from clusterd.state import damage
+    from transport.errors import ClusterError
+
+    files = NodeFiles(options.config, options.state, options.node, options.key, options.identity)
+    try:
+        found = damage.find_damage(files)
+    except OSError:
+        return 0  # whoever needs that file reports the error
+    if manual := [one for one in found if one.manual]:
+        if manual[0].path == options.config:
+            try:
+                read_config(options.config, options.state, options.node)
+            except ConfigError as error:
+                print("\n".join(error.lines), file=sys.stderr)
+        print("\n".join(f"{one.text}: {one.hint()}" for one in manual), file=sys.stderr)
+        return 2
+    try:
+        damage.repair(files, found, lambda text: log.warning(f"state: {text}; check the disk"))
+    except (ClusterError, OSError) as error:
+        log.error(f"cannot start: {found[0].text}, and cannot be restored: {error}")
+        return 1
+    return 0
 
 
 def run_alone(options: argparse.Namespace, log: Log) -> int:

@@ -21,8 +21,6 @@ from clusterd.admission.sessions import LIFETIME, start_of
 
 KEY = "clusterd/ended-sessions"
 """The status value with a node's list."""
-NAME = "ended-sessions"
-"""The file in the state directory."""
 MAX_LISTED = 8
 """Sessions that are listed for each user."""
 _KEPT = LIFETIME + 600.0  # the clocks of the nodes may differ

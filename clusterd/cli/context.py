@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.output import write
 from clusterd.client import NoDaemon, UsageError
+from clusterd.config.defaults import STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
+    from clusterd.cli.cluster.damaged_files import StoppedNode
     from clusterd.client import Client
 
 
@@ -78,6 +80,17 @@ class CommandContext:
         if state == "paused":
             raise NoDaemon(f"node {ident} of lab {lab.name!r} is paused", lab.command(f"resume {ident}"), ident)
         return lab.socket(ident)
+
+    def stopped_node(self) -> StoppedNode | None:
+        """Return the node whose daemon does not answer, or None if its files are unknown or it has none."""
+        own = not self.options["socket"] and "CLUSTERD_SOCKET" not in os.environ and not is_missing(STATE_DIRECTORY)
+        if not own and not self.options["node"]:
+            return None
+        try:
+            from clusterd.cli.cluster.damaged_files import StoppedNode
+        except ModuleNotFoundError:  # this host has only the arbiter
+            return None
+        return StoppedNode(self)
 
     def client(self) -> Client:
         """Return a client for the daemon.

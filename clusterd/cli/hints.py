@@ -37,7 +37,10 @@ def hint_for(context: CommandContext, error: ClientError) -> str:
 
 
 def _without_daemon(context: CommandContext, error: NoDaemon, reason: str) -> str:
-    """Return how to start the host's own daemon, join a cluster or use a lab."""
+    """Return how to start the host's own daemon, join a cluster or use a lab, or which file needs a repair first."""
+    is_stopped = reason in ("not_started", "exited") or context.options["node"]
+    if is_stopped and (node := context.stopped_node()) and (damaged := node.hint()):
+        return damaged
     if "CLUSTERD_SOCKET" in os.environ or any(context.options[name] for name in ("socket", "node")):
         return error.hint
     hint, as_root = error.hint, " as root" if os.geteuid() else ""

@@ -13,11 +13,12 @@ from pathlib import Path
 
 from clusterd.config.values import parse_ip
 from clusterd.host import resolver
+from clusterd.state.damage import ADDRESSES
 from transport.core import Log
 from transport.io.failures import log_failure
 from transport.io.files import read_state_file
 
-NAME = "addresses"
+NAME = ADDRESSES
 """The state file: JSON, host name -> IP addresses."""
 PATIENCE = 0.25
 """Seconds that a caller waits for the name server if the name has stored addresses."""

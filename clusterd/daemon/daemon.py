@@ -36,7 +36,7 @@ from cfs.log.disk_requests import (
 )
 from cfs.node_status.service import EntryLogged, ValueChanged
 from clusterd import __version__, build
-from clusterd.admission import ended_sessions, web_users
+from clusterd.admission import web_users
 from clusterd.admission.admission import Admission
 from clusterd.admission.arbiter_check import ArbiterCheck
 from clusterd.admission.device_votes import DeviceVotes
@@ -86,6 +86,7 @@ from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from clusterd.state import cluster_log_file
 from clusterd.state import files as statefiles
 from clusterd.state.cluster_log_file import ClusterLogFile
+from clusterd.state.damage import ENDED_SESSIONS, save_copies
 from clusterd.state.files import StateFiles
 from clusterd.state.node_paths import NodePaths
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, StartTls
@@ -193,9 +194,10 @@ class Daemon:
             (self._log.debug if image.fresh else self._log.warning)(f"store: {image.message}")
         if local is None:
             self._keyring = key_files.restore_keyring(
-                self._files.key, read_state_file(options.state / "keyring", self._log)
+                self._files.key, read_state_file(options.state / key_files.NAME, self._log)
             )
             remembered = statefiles.read_state(options.state, image, self._log)
+            save_copies(options.state, self._files.identity, self._keyring, self._log)
         else:
             local_mode.check_store(image, local, config, self._store.root)
             for line in local_mode.START_WARNINGS:
@@ -292,8 +294,8 @@ class Daemon:
         cluster = NodeCluster(node, self.backend, self._measuring, self._keyring)
         passwords = PasswordCheck(values, time.monotonic, time.time, self.backend.local.log_as_daemon)
         self.backend.admission = Admission(cluster, time.monotonic, time.time, self._log, passwords)
-        saved = read_state_file(options.state / ended_sessions.NAME, self._log)
-        ended = EndedSessions(values, time.time, partial(self._state_files.write, ended_sessions.NAME), saved)
+        saved = read_state_file(options.state / ENDED_SESSIONS, self._log)
+        ended = EndedSessions(values, time.time, partial(self._state_files.write, ENDED_SESSIONS), saved)
         login = Login(cluster, passwords, ended, time.time)
         self.backend.login = self._server.users = login
         self._quarantine = QuarantineReader(options.socket)

@@ -15,6 +15,7 @@ from transport.core import Entropy
 from transport.errors import BadArgument, Refused, WireError
 from transport.security.keyring import MAX_SECRET, Keyring
 
+NAME = "keyring"
 FIRST_GENERATION = 1
 KEY_BYTES = 256
 _MARK = b"clusterd cluster key "
@@ -45,24 +46,31 @@ def restore_keyring(authkey: bytes, saved: bytes | None) -> Keyring:
     saved: content of the keyring file; None if it is missing or damaged.
     """
     fresh = Keyring(generation_of(authkey), authkey)
-    if saved is None:
-        return fresh
+    found = None if saved is None else _decode(saved)
+    return found[1] if found is not None and found[0] == _fingerprint(authkey) else fresh
+
+
+def current_secret(saved: bytes) -> bytes | None:
+    """Return the content of the authkey file that belongs to a keyring file, or None if the latter is invalid."""
+    found = _decode(saved)
+    return None if found is None else found[1].current.secret
+
+
+def _decode(saved: bytes) -> tuple[bytes, Keyring] | None:
+    """Return the fingerprint of the authkey and the keys in a keyring file, or None if it is invalid."""
     if saved[:1] == bytes([_OLD_VERSION]):
         saved, checksum = saved[:-32], saved[-32:]
         if hashlib.sha256(saved).digest() != checksum:
-            return fresh
+            return None
     try:
         reader = Reader(saved)
-        if reader.u8() not in (_VERSION, _OLD_VERSION) or reader.raw(32) != _fingerprint(authkey):
-            return fresh
-        current = reader.u64()
+        if reader.u8() not in (_VERSION, _OLD_VERSION):
+            return None
+        fingerprint, current = reader.raw(32), reader.u64()
         keys = [(reader.u64(), reader.u8(), reader.blob(MAX_SECRET)) for _ in range(min(reader.u8(), 16))]
-    except WireError:
-        return fresh
-    try:
-        return _keyring(current, keys)
-    except (BadArgument, Refused):  # inconsistent keys
-        return fresh
+        return fingerprint, _keyring(current, keys)
+    except (WireError, BadArgument, Refused):
+        return None
 
 
 def _keyring(current: int, keys: list[tuple[int, int, bytes]]) -> Keyring:

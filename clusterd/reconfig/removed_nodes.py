@@ -6,7 +6,7 @@ the node that requested the removal.
 
 The records are in the file `removed` in the state directory, with a checksum (transport/checksum.py). Its format is
 big-endian: u8 version 1, u16 count, then for each node, oldest first: u16 node, 32 bytes identity, u64 date (seconds
-since 1970), u64 generation, text name of the node that removed it. If the file is missing, no node has been removed.
+since 1970), u64 generation, text name of the node that removed it. A u64 `forgotten` follows unless it is 0.
 """
 
 from __future__ import annotations
@@ -49,9 +49,13 @@ class RemovalsChanged:
 
 
 class RemovedNodes:
-    """Tracks the 64 most recently removed nodes, each listed once."""
+    """Tracks the 64 most recently removed nodes, each listed once.
 
-    def __init__(self, known: Iterable[RemovedNode] = ()) -> None:
+    forgotten: the newest cluster key that a node may hold whose record was lost; 0 for none.
+    """
+
+    def __init__(self, known: Iterable[RemovedNode] = (), forgotten: int = 0) -> None:
+        self._forgotten = forgotten
         self._known: dict[NodeId, RemovedNode] = {}
         for removal in known:
             self.add(removal)
@@ -76,7 +80,7 @@ class RemovedNodes:
     @property
     def generation(self) -> int:
         """The newest cluster key that a removed node may hold; 0 for none."""
-        return max((removal.generation for removal in self._known.values()), default=0)
+        return max([self._forgotten, *(removal.generation for removal in self._known.values())])
 
     def encode(self) -> bytes:
         """Return the file's content, without its checksum."""
@@ -84,7 +88,7 @@ class RemovedNodes:
         for removal in self._known.values():
             writer.u16(removal.node).raw(removal.identity).u64(removal.date).u64(removal.generation)
             writer.text(removal.by)
-        return writer.done()
+        return (writer.u64(self._forgotten) if self._forgotten else writer).done()
 
 
 def decode(data: bytes) -> RemovedNodes:
@@ -96,4 +100,4 @@ def decode(data: bytes) -> RemovedNodes:
     for _ in range(reader.u16()):
         node, identity, date, generation = reader.u16(), reader.raw(32), reader.u64(), reader.u64()
         known.append(RemovedNode(node, identity, date, generation, reader.text(_MAX_BY)))
-    return RemovedNodes(known)
+    return RemovedNodes(known, reader.u64() if reader.left >= 8 else 0)

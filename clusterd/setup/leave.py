@@ -54,7 +54,7 @@ from clusterd.state.node_paths import NodePaths
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from transport.core import SilentLog
 from transport.errors import WireError
-from transport.io.files import read_if_present
+from transport.io import spare_files
 
 if TYPE_CHECKING:
     from clusterd.control.responses import status as responses
@@ -208,7 +208,8 @@ class LeaveProgress:
         found: the current configuration. The progress of leaving a different cluster is ignored.
         """
         with place.owner_rights():
-            raw = read_if_present(place.state / _LEAVING)
+            path = place.state / _LEAVING
+            raw = spare_files.read_intact(path, spare_files.is_json) or spare_files.read_file(path)
         if raw is None:
             return None
         try:
@@ -220,11 +221,12 @@ class LeaveProgress:
 
     def save(self) -> None:
         fields = {"cluster": self.cluster, "node": self.node, "agreed": self.agreed}
-        self.place.write(self.place.state / _LEAVING, json.dumps(fields).encode())
+        with self.place.owner_rights():
+            spare_files.write_both(self.place.state / _LEAVING, json.dumps(fields).encode())
 
     def delete(self) -> None:
         with self.place.owner_rights():
-            (self.place.state / _LEAVING).unlink(missing_ok=True)
+            spare_files.remove_both(self.place.state / _LEAVING)
 
 
 def _key(config: ClusterConfig) -> str:
@@ -381,7 +383,7 @@ def _stand_alone(place: NodePaths, node: int) -> None:
     identity = os.urandom(authkey.IDENTITY)
     old_cluster.remove_state_files(place)
     with place.owner_rights():
-        (place.state / progress.NAME).unlink(missing_ok=True)  # an import cannot be undone by a host alone
+        spare_files.remove_both(place.state / progress.NAME)  # an import cannot be undone by a host alone
         text = place.config.read_bytes()
     draft = ConfigDraft(text, str(place.config))
     amend.make_standalone(draft, node)

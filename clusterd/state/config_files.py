@@ -5,12 +5,24 @@ from __future__ import annotations
 import argparse
 import socket
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
 from pathlib import Path
 
 from clusterd.config import authkey
 from clusterd.config.parser import MAX_FILE, ConfigError, Problem, parse
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.state import last_config
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFiles:
+    """The daemon's options that select its files, as on its command line."""
+
+    config: Path
+    state: Path
+    node: str | None = None
+    key: Path | None = None
+    identity: Path | None = None
 
 
 def read_config(
@@ -43,7 +55,7 @@ def read_config(
     return load_config(text, me, str(path), accepted, active=last is not None and last.text == text)
 
 
-def key_paths(options: argparse.Namespace, config: ClusterConfig) -> tuple[Path, Path]:
+def key_paths(options: argparse.Namespace | NodeFiles, config: ClusterConfig) -> tuple[Path, Path]:
     """Return the paths of the cluster key and of this node's private key."""
     key = options.key or (Path(config.keyfile) if config.keyfile else options.config.with_name("authkey"))
     return key, options.identity or key.with_name("identity.key")

@@ -8,6 +8,7 @@ mistake the new authkey for one that an administrator had installed.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -21,7 +22,9 @@ from transport.checksum import append_checksum
 from transport.core import Log
 from transport.errors import WireError
 from transport.io.files import DiscardingWriter, FileWriter, quarantine, read_if_present, read_state_file
+from transport.io.spare_files import spare_of
 from transport.security.keyring import Keyring
+from transport.totem import ring_seq_reserve
 
 Kept = TypeVar("Kept")
 _FIRST = (removed_nodes.NAME, trial_record.NAME)
@@ -41,36 +44,39 @@ class StateFiles:
         self._directory = directory
         self._config = config
         self._key = key
-        self._writing: dict[str, Callable[[], None]] = {}  # name in _FIRST -> callback of its newest write
-        self._due: bytes | None = None  # a configuration to write once those files are on disk
+        self._writing: dict[str, dict[Path, bytes]] = {}  # name in _FIRST -> the files of its newest write
+        self._due: ClusterConfig | None = None  # a configuration to write once those files are on disk
 
     def write(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
-        """Write a file in the state directory, with its checksum.
+        """Write a file in the state directory, with its checksum, and its spare.
 
-        done: called once the file is on disk.
+        done: called once both are on disk.
         """
+        path, content = self._directory / name, append_checksum(data)
+        unwritten = {path: content, spare_of(path): append_checksum(content)}
 
-        def written() -> None:
-            if self._writing.get(name) is written:  # otherwise a newer write to the same file is pending
+        def written(file: Path) -> None:
+            del unwritten[file]
+            if unwritten:
+                return
+            if self._writing.get(name) is unwritten:  # otherwise a newer write to the same file is pending
                 del self._writing[name]
             if done is not None:
                 done()
             if self._due is not None:
-                self._write_config(self._due)
+                self.write_config(self._due)
 
         if name in _FIRST:
-            self._writing[name] = written
-        self._writer.write(self._directory / name, append_checksum(data), written)
+            self._writing[name] = unwritten
+        for file, one in list(unwritten.items()):
+            self._writer.write(file, one, partial(written, file))
 
     def write_config(self, config: ClusterConfig) -> None:
-        """Write the new active configuration."""
-        self._write_config(config.text)
-        self.write(last_config.NAME, last_config.encode(config))
-
-    def _write_config(self, text: bytes) -> None:
-        self._due = text if self._writing else None
+        """Write the new active configuration. Its copy is first, so that a repair never restores an older one."""
+        self._due = config if self._writing else None
         if self._due is None:
-            self._writer.write(self._config, text, mode=0o640)
+            self.write(last_config.NAME, last_config.encode(config))
+            self._writer.write(self._config, config.text, mode=0o640)
 
     def save_last_config(self, config: ClusterConfig) -> None:
         """Save a copy of the configuration (last_config.py), unless the saved copy is up to date."""
@@ -81,7 +87,7 @@ class StateFiles:
     def write_keys(self, keyring: Keyring) -> None:
         """Write the keyring, then the authkey."""
         key, saved = key_files.encode_keyring(keyring)
-        self.write("keyring", saved, lambda: self._writer.write(self._key, key))
+        self.write(key_files.NAME, saved, lambda: self._writer.write(self._key, key))
 
 
 def read_state(directory: Path, store: StoreImage, log: Log) -> SavedNode:
@@ -89,8 +95,10 @@ def read_state(directory: Path, store: StoreImage, log: Log) -> SavedNode:
 
     store: the content of the store's directory, which has already been read.
     """
+    ring_seq = read_state_file(directory / ring_seq_reserve.NAME, log)
+    unknown = ring_seq == ring_seq_reserve.UNKNOWN
     return SavedNode(
-        ring_seq=int.from_bytes(read_state_file(directory / "ringseq", log) or b"", "big"),
+        ring_seq=store.end.epoch.seq + ring_seq_reserve.SKIPPED if unknown else int.from_bytes(ring_seq or b"", "big"),
         quorum=statefile.load(directory / statefile.NAME, log),
         store=store,
         removals=_read(directory / removed_nodes.NAME, removed_nodes.decode, removed_nodes.RemovedNodes(), log),

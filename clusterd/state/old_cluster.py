@@ -28,24 +28,22 @@ from cfs.tree.guests import parse_guest_path
 from cfs.tree.state import TreeState
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
-from clusterd.reconfig import prepared, removed_nodes, trial_record
-from clusterd.state import cluster_log_file, last_config
+from clusterd.state import cluster_log_file, damage, last_config
 from clusterd.state.node_paths import NodePaths
-from quorum.io import statefile
 from transport.core import Log
 from transport.errors import WireError
+from transport.io.spare_files import SPARE
 
 STATE_FILES = (
-    "ringseq",
-    "keyring",
-    statefile.NAME,
-    removed_nodes.NAME,
-    prepared.NAME,
+    *(name + SPARE for name in (damage.IDENTITY, *damage.SPARED)),
     last_config.NAME,
-    trial_record.NAME,
+    *(name for name in damage.SPARED if name != last_config.NAME),
     cluster_log_file.NAME,
 )
-"""Files in the state directory that become invalid when this host leaves its cluster."""
+"""Files in the state directory that become invalid when this host leaves its cluster.
+
+If they are removed in this order, those that remain neither bring the others back nor show that they have existed.
+"""
 
 
 def quarantine_store(place: NodePaths, reason: str) -> str | None:

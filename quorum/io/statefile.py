@@ -34,10 +34,15 @@ def load(path: Path, log: Log) -> SavedState:
     if data is None:
         return SavedState()
     try:
-        return _decode_old(data) or decode(strip_checksum(data))
+        return decode_file(data)
     except WireError as error:
         quarantine(path, str(error), log)
         return SavedState(lost=True)
+
+
+def decode_file(data: bytes) -> SavedState:
+    """Decode a whole file, in the present or the old format. Raises WireError."""
+    return _decode_old(data) or decode(strip_checksum(data))
 
 
 def encode(state: SavedState) -> bytes:

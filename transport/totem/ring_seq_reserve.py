@@ -18,6 +18,10 @@ from transport.events import Persist
 BLOCK = 1024
 LEAP = 1 << 32
 NAME = "ringseq"
+UNKNOWN = b""
+"""The content of the file after an operator has confirmed that it is lost."""
+SKIPPED = 1 << 24
+"""The numbers that then count as used after the last known one. That covers 16,384 starts without a write."""
 
 
 class RingSeqReserve:

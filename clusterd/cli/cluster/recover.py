@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
-from clusterd.client import Conflict, Failed, UsageError
+from clusterd.client import Conflict, Failed, NoDaemon, UsageError
 
 if TYPE_CHECKING:
     from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery
@@ -29,6 +29,16 @@ def recover(context: CommandContext) -> int:
     """Show the situation, ask for confirmation, and recover. Return 1 if any steps remain."""
     revision, dry_run = context["yes"], context["dry-run"] or False
     asks = revision is None and not dry_run
+    try:
+        with context.client() as client:
+            client.quorum()
+    except NoDaemon:
+        from clusterd.cli.cluster import damaged_files
+
+        node = context.stopped_node()
+        if node is None or not (found := node.find_damage()):
+            raise
+        return damaged_files.recover(context, node, found)
     with context.client() as client:
         seen = client.recovery()
         if dry_run or not seen["needed"]:

@@ -24,6 +24,8 @@ COMMANDS = (
         "switched off and stay off until they are reinstalled. If the command is\n"
         "interrupted, run it again to continue. If two histories conflict, this node's is\n"
         "kept and the other is quarantined. If this node's store is damaged, all that is\n"
-        "readable in it is kept, and the command says what may be missing.",
+        "readable in it is kept, and the command says what may be missing. If clusterd\n"
+        "cannot start because another file is damaged, the command repairs it and starts\n"
+        "clusterd.",
     ),
 )

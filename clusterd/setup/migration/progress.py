@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass
 
+from clusterd.client import Failed
 from clusterd.setup.migration.lockstep import Stack
 from clusterd.state.node_paths import NodePaths
-from transport.io.files import read_if_present
+from transport.io import spare_files
 
 NAME = "import"
 
@@ -31,9 +32,12 @@ class Progress:
 
 
 def read(place: NodePaths) -> Progress | None:
-    """Return the record, or None if this host has never changed its stack. Raises OSError."""
+    """Return the record, or None if this host has never changed its stack. Raises Failed and OSError."""
+    path = place.state / NAME
     with place.owner_rights():
-        raw = read_if_present(place.state / NAME)
+        raw = spare_files.read_intact(path, spare_files.is_json)
+        if raw is None and path.exists():
+            raise Failed(f"{path} is damaged and has no usable copy", "copy it from another node, or delete it")
     if raw is None:
         return None
     fields = json.loads(raw)
@@ -42,4 +46,5 @@ def read(place: NodePaths) -> Progress | None:
 
 def write(place: NodePaths, progress: Progress) -> None:
     """Store the record durably. Raises OSError."""
-    place.write(place.state / NAME, json.dumps(asdict(progress)).encode())
+    with place.owner_rights():
+        spare_files.write_both(place.state / NAME, json.dumps(asdict(progress)).encode())

@@ -18,7 +18,7 @@ from typing import Any
 
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
-from transport.io.files import read_if_present, write_durably
+from transport.io import spare_files
 
 FOLDER = "before-joining"
 _JOURNAL = "journal"
@@ -49,7 +49,7 @@ class FileSwap:
     @property
     def pending(self) -> bool:
         """True until the join has been completed or rolled back."""
-        return self._journal.exists()
+        return self._journal.exists() or spare_files.spare_of(self._journal).exists()
 
     @property
     def complete(self) -> bool:
@@ -152,9 +152,9 @@ class FileSwap:
         """Delete the folders, with the journal last. Without a journal, any remaining files are ignored."""
         for folder in self._folders.values():
             for path in folder.glob("*") if folder.exists() else []:
-                if path != self._journal:
+                if path not in (self._journal, spare_files.spare_of(self._journal)):
                     _remove(path)
-        self._journal.unlink(missing_ok=True)
+        spare_files.remove_both(self._journal)
         for folder in self._folders.values():
             if folder.exists():
                 folder.rmdir()
@@ -164,11 +164,13 @@ class FileSwap:
 
     def _write(self, journal: dict[str, Any]) -> None:
         with self._place.owner_rights():
-            write_durably(self._journal, json.dumps(journal).encode())
+            spare_files.write_both(self._journal, json.dumps(journal).encode())
 
     def _read(self) -> dict[str, Any] | None:
         with self._place.owner_rights():
-            raw = read_if_present(self._journal)
+            raw = spare_files.read_intact(self._journal, spare_files.is_json)
+            if raw is None and self.pending:  # assume the worst: delete nothing, and let the cluster decide
+                return {"had": [path.name for path in self._files], "moved": True, "asked": True}
         return None if raw is None else dict(json.loads(raw))
 
 

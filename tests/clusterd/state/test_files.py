@@ -66,7 +66,18 @@ def test_a_configuration_waits_for_the_newest_record_of_its_trial(tmp_path: Path
     files.write(trial_record.NAME, b"no trial")
     files.write(trial_record.NAME, b"the new trial")
     files.write_config(config_of(three()))
-    writer.complete(0)
-    assert "corosync.conf" not in writer.names
-    writer.complete(1)
+    for number in range(4):  # two records, each with its spare
+        assert not {"corosync.conf", last_config.NAME} & writer.names
+        writer.complete(number)
     assert "corosync.conf" in writer.names
+
+
+def test_a_write_is_complete_only_with_its_spare(tmp_path: Path) -> None:
+    """Otherwise, a node could act on a promise that is missing from the spare."""
+    writer, done = PendingWriter(), list[bool]()
+    files = StateFiles(writer, tmp_path, tmp_path / "corosync.conf", tmp_path / "authkey")
+    files.write("promises", b"a promise", lambda: done.append(True))
+    writer.complete(0)
+    assert (done, writer.names) == ([], {"promises", "promises.spare"})
+    writer.complete(1)
+    assert done == [True]

@@ -40,8 +40,11 @@ def test_a_node_survives_damage_to_each_file(lab: Lab) -> None:
     assert code == 0, answer
     wait_until(lambda: (cluster.state_dir(2) / "keyring").exists(), "keyring saved")
     rounds: list[dict[str, str]] = [
-        {"store/gen-*/tree.db": "", "keyring": "renamed to keyring.damaged"},  # the tree is rebuilt from the log
-        {"store/MARKER": "MARKER: checksum", "ringseq": "renamed to ringseq.damaged"},
+        {
+            "store/gen-*/tree.db": "",
+            "keyring": "keyring is damaged: restored from its spare",
+        },  # rebuilt from the log
+        {"store/MARKER": "MARKER: checksum", "ringseq": "ringseq is damaged: restored from its spare"},
         {"store/gen-*/log/*.log": ".log: checksum", "store/CURRENT": ""},
     ]
     for number, files in enumerate(rounds):

@@ -11,6 +11,7 @@ import pytest
 from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
+from tests.harness.damage import DAMAGES
 
 
 class Cut(Exception):  # noqa: N818
@@ -143,3 +144,23 @@ def test_a_link_in_place_of_the_folder_is_not_followed(tmp_path: Path, where: st
     assert swap.restore()
     swap.unlock()
     assert [path.name for path in others.iterdir()] == ["shadow"]
+
+
+@pytest.mark.parametrize("kind", DAMAGES)
+def test_a_join_is_undone_in_spite_of_a_damaged_journal(tmp_path: Path, kind: str):
+    place = node(tmp_path, standalone=True)
+    before = seen(tmp_path)
+    join(place)
+    DAMAGES[kind](place.state / "before-joining" / "journal")
+    swap = FileSwap(place)
+    assert swap.pending and swap.complete and not swap.vote_requested
+    assert swap.restore() and seen(tmp_path) == before
+
+
+def test_without_any_journal_the_cluster_decides_about_a_join(tmp_path: Path):
+    """The host may already have its vote."""
+    place = node(tmp_path, standalone=True)
+    join(place)
+    for path in (place.state / "before-joining").glob("journal*"):
+        DAMAGES["cut"](path)
+    assert FileSwap(place).complete and FileSwap(place).vote_requested

@@ -1,0 +1,105 @@
+"""The part of `recover` for a node whose daemon cannot start because of its files (clusterd/state/damage.py)."""
+
+from __future__ import annotations
+
+import time
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from clusterd.cli.context import CommandContext
+from clusterd.cli.hints import adapt_commands
+from clusterd.cli.output import printable
+from clusterd.cli.steps import Steps, confirm
+from clusterd.client import Conflict, Failed
+from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host import owner
+from clusterd.lab import actions, layout, waiting
+from clusterd.setup.processes import service
+from clusterd.setup.undo.file_swap import FileSwap
+from clusterd.state import damage
+from clusterd.state.config_files import NodeFiles
+from clusterd.state.damage import Damage
+from clusterd.state.node_paths import node_paths
+from transport.errors import ClusterError
+
+CONFIRMED = 0
+"""The value of --yes that confirms a loss. Without a daemon there is no revision."""
+
+
+class StoppedNode:
+    """The node that a command line selects: this host's own, or one of a lab."""
+
+    def __init__(self, context: CommandContext) -> None:
+        """Raises NotFound if the lab or its node does not exist."""
+        self._place = node_paths(None, None, DEFAULT_SOCKET)
+        self._lab = layout.load_existing(context.lab_name) if context.options["node"] else None
+        self.files = NodeFiles(self._place.config, self._place.state)
+        if self._lab is not None:
+            self._id = node = self._lab.node(context.options["node"])
+            folder = Path(self._lab.node_dir(node))
+            self.files = NodeFiles(Path(self._lab.config(node)), folder / "state", str(node), folder / "authkey")
+
+    def rights(self) -> AbstractContextManager[None]:
+        """Access the node's files with the rights of their owner inside the `with` block."""
+        return self._place.owner_rights() if self._lab is None else owner.rights_of_owner(self.files.state)
+
+    def find_damage(self) -> list[Damage]:
+        """Return its damaged files; none if the daemon needs no operator, or this user may not read them."""
+        try:
+            with self.rights():
+                joining = self._lab is None and FileSwap(self._place).pending and not self.files.config.exists()
+                found = [] if joining else damage.find_damage(self.files)
+        except OSError:
+            return []
+        return sorted(found, key=lambda one: not one.manual) if any(one.manual for one in found) else []
+
+    def hint(self) -> str:
+        """Return why the daemon cannot start, and the next step; "" if its files are not the reason."""
+        found = self.find_damage()
+        return printable(f"{found[0].text}: {found[0].hint()}") if found else ""
+
+    def start(self) -> None:
+        """Start its daemon, and wait until it answers. Raises ClientError."""
+        if self._lab is None:
+            service.start(self._place)
+        else:
+            deadline = time.monotonic() + service.START_PATIENCE
+            actions.start(self._lab, [self._id], deadline, waiting.Progress(lambda _: None))
+
+
+def recover(context: CommandContext, node: StoppedNode, found: list[Damage]) -> int:
+    """Repair the files and start the daemon. A repair that loses something needs a confirmation."""
+    losses = [one.loss for one in found if one.loss]
+    plan = [_describe(one) for one in found]
+    rows = [{"file": str(one.path), "problem": one.text, "may_be_missing": one.loss or None} for one in found]
+    if context["dry-run"]:
+        then = "To repair this and start clusterd, run: clusterctl recover" + f" --yes {CONFIRMED}" * bool(losses)
+        lines = [*plan, then] if all(one.content is not None for one in found) else plan
+        context.print_answer({"needed": True, "damaged": rows}, lambda: adapt_commands(context, "\n".join(lines)))
+        return 0
+    for one in found:
+        if one.content is None:
+            raise Failed(one.text, one.advice)
+    if losses:
+        context.print_note("\n".join(plan))
+        confirm("Continue without this state? (yes/no)", context["yes"] == CONFIRMED, f"--yes {CONFIRMED}")
+    steps = Steps(context)
+    try:
+        with node.rights():
+            damage.repair(node.files, found, steps)
+    except ClusterError as error:
+        raise Conflict(str(error), "nothing was changed") from None
+    node.start()
+    steps("started clusterd")
+    result = "Some state may be missing, as listed above." if losses else "Nothing is missing."
+    text = adapt_commands(context, f"{result} Check the cluster: clusterctl status")
+    context.print_answer({"damaged": rows, "steps": steps.done}, lambda: text)
+    return 0
+
+
+def _describe(one: Damage) -> str:
+    if one.content is None:
+        return printable(f"{one.text}: {one.hint()}")
+    if one.loss:
+        return f"{printable(one.text)}.\n  May be missing: {one.loss}."
+    return printable(f"{one.text}. It can be {f'restored from {one.source}' if one.source else 'replaced'}.")

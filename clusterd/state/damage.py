@@ -1,0 +1,341 @@
+"""Finds and repairs damage to a node's files outside the store, while its daemon is stopped.
+
+Every file has a verified second copy in the state directory:
+
+    a state file      its spare (transport/io/spare_files.py)
+    corosync.conf     the last configuration (last_config.py)
+    authkey           the keyring (clusterd/reconfig/key_files.py)
+    identity.key      its spare
+
+The daemon restores a file from its copy when it starts. Two repairs need an operator, and the daemon does not start
+until then: that of corosync.conf, which may have been changed on purpose, and that of a file whose copy is lost too.
+A node must not vote after it has forgotten a promise, a ring number or a removal.
+
+The spare of identity.key is written last. Once it exists, so do all files in RECORDS, and a missing one is lost.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from cfs.io import generations
+from clusterd.config import authkey
+from clusterd.config.parser import ConfigError
+from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.reconfig import key_files, prepared, removed_nodes, trial_record
+from clusterd.state import last_config
+from clusterd.state.config_files import NodeFiles, key_paths, read_config
+from quorum.events import SavedState
+from quorum.io import statefile
+from transport.checksum import append_checksum, strip_checksum
+from transport.core import Log
+from transport.errors import WireError
+from transport.io import spare_files
+from transport.io.files import write_durably
+from transport.io.spare_files import is_damaged_copy, read_file, read_intact, read_spare
+from transport.security.keyring import Keyring
+from transport.totem import ring_seq_reserve
+
+IDENTITY = "identity.key"
+"""Only the spare of this name is in the state directory."""
+RING_SEQ = ring_seq_reserve.NAME
+ENDED_SESSIONS, ADDRESSES = "ended-sessions", "addresses"
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """A state file that cannot be derived from other files.
+
+    check:   raises WireError unless the whole file is valid.
+    initial: its content on a new node, without the checksum.
+    loss:    what may be missing without it.
+    """
+
+    check: Callable[[bytes], object]
+    initial: bytes
+    loss: str
+
+
+def _checked(decode: Callable[[bytes], object]) -> Callable[[bytes], object]:
+    return lambda data: decode(strip_checksum(data))
+
+
+RECORDS = {
+    RING_SEQ: Record(strip_checksum, bytes(8), "the ring numbers that this node has used; it skips many instead"),
+    statefile.NAME: Record(
+        statefile.decode_file,
+        statefile.encode(SavedState()),
+        "the highest expected votes that this node has seen; it expects those of corosync.conf",
+    ),
+    removed_nodes.NAME: Record(
+        _checked(removed_nodes.decode),
+        removed_nodes.RemovedNodes().encode(),
+        "which nodes were removed; they stay out, and the cluster key is replaced once more",
+    ),
+    prepared.NAME: Record(
+        _checked(prepared.decode),
+        prepared.PreparedChanges().encode(),
+        "a change of the configuration that was under way; start all nodes before the next change",
+    ),
+    trial_record.NAME: Record(
+        _checked(trial_record.decode),
+        trial_record.NOTHING.encode(),
+        "the configuration before an unconfirmed change; this node cannot roll it back",
+    ),
+}
+SPARED = (*RECORDS, key_files.NAME, last_config.NAME, ENDED_SESSIONS, ADDRESSES)
+"""The state files that have a spare. Only those in RECORDS contain something that the node has promised."""
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """A damaged file and its repair.
+
+    text:    what is wrong with the file, as a sentence.
+    content: its replacement; None if nothing on this host can replace it.
+    source:  where the replacement comes from; "" if it is not a copy.
+    loss:    what may be missing after the repair; "" if nothing is.
+    advice:  what else the operator can do; "" if nothing.
+    manual:  True if only an operator may start the repair.
+    """
+
+    path: Path
+    text: str
+    content: bytes | None
+    source: str = ""
+    loss: str = ""
+    advice: str = ""
+    manual: bool = True
+
+    def hint(self) -> str:
+        """Return the next step."""
+        if self.content is None:
+            return self.advice
+        return "run `clusterctl recover`" + (f", or {self.advice}" if self.advice else "")
+
+
+def find_damage(files: NodeFiles) -> list[Damage]:
+    """Return the damaged files of a node. Writes nothing. Raises OSError.
+
+    Return none if its configuration is unusable and has no copy, because then it has never run.
+    """
+    config, found = _check_config(files)
+    if config is None:
+        return []
+    key, identity = key_paths(files, config)
+    state = _StateDirectory(files.state, _intact_identity(identity, config))
+    keyring = state.read(key_files.NAME)
+    found += _check_key(key, keyring and key_files.current_secret(strip_checksum(keyring)), config)
+    found += _check_identity(identity, read_spare(files.state / IDENTITY), config)
+    return [*found, *state.find_damage(key_files.generation_of(_key_after(key, found)))]
+
+
+def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object]) -> None:
+    """Replace the files that have a replacement, and keep the damaged ones beside them.
+
+    After an interruption, `find_damage` returns the rest. Raises OSError, and StoreBusy if the daemon runs.
+    """
+    store = files.state / "store"
+    lock = generations.lock(store) if found and store.is_dir() else None
+    try:
+        for damage in found:
+            if damage.content is not None:
+                spare_files.replace_damaged(
+                    damage.path, damage.content, 0o640 if damage.path == files.config else 0o600
+                )
+                report(f"{damage.text}: {f'restored from {damage.source}' if damage.source else 'replaced'}")
+    finally:
+        if lock is not None:
+            os.close(lock)
+
+
+def save_copies(state: Path, identity: bytes, keyring: Keyring, log: Log) -> None:
+    """Create the state files that have never existed, and update all copies. Call this at the start, after `repair`."""
+    try:
+        if read_spare(state / IDENTITY) not in (None, identity):  # see _StateDirectory
+            for name in SPARED:
+                spare_files.spare_of(state / name).unlink(missing_ok=True)
+        for name, record in RECORDS.items():
+            if not (state / name).exists():
+                write_durably(state / name, append_checksum(record.initial))
+        keys = append_checksum(key_files.encode_keyring(keyring)[1])
+        if read_file(state / key_files.NAME) != keys:
+            write_durably(state / key_files.NAME, keys)
+        for name in reversed(SPARED):  # that of RING_SEQ shows whether the others are up to date
+            if (data := read_file(state / name)) is not None and _is_valid(name, data):
+                spare_files.update_spare(state / name, data, log)
+        spare_files.update_spare(state / IDENTITY, identity, log)
+    except OSError as error:
+        log.warning(f"state: cannot save copies of the files in {state}: {error.strerror}")
+
+
+# -- the state files -----------------------------------------------------------------------------------------------
+
+
+class _StateDirectory:
+    """The state files as they are now.
+
+    Version 0.3 does not update the spares. They are therefore ignored if it has run since they were written: then the
+    node has another identity, or has reserved further ring numbers.
+    """
+
+    def __init__(self, path: Path, identity: bytes | None) -> None:
+        self._path = path
+        owner = read_spare(path / IDENTITY)
+        foreign = None not in (owner, identity) and owner != identity
+        self._complete = owner is not None and not foreign
+        self._outdated = foreign or read_spare(path / RING_SEQ) not in (None, self._read_own(RING_SEQ, spare=True))
+
+    def read(self, name: str) -> bytes | None:
+        """Return the intact content of a file, from its spare if necessary; None if there is none."""
+        return self._read_own(name, spare=not self._outdated)
+
+    def _read_own(self, name: str, spare: bool) -> bytes | None:
+        if spare:
+            return read_intact(self._path / name, partial(_is_valid, name))
+        data = read_file(self._path / name)
+        return data if data is not None and _is_valid(name, data) else None
+
+    def find_damage(self, generation: int) -> Iterator[Damage]:
+        """Yield the damaged files. generation: that of the cluster key."""
+        for name in SPARED:
+            path = self._path / name
+            data, intact = read_file(path), self.read(name)
+            if intact is not None and intact != data:
+                yield Damage(path, _describe(path, data), intact, "its spare", manual=False)
+            elif intact is None and name in RECORDS and (data is not None or self._has_existed(name)):
+                content = append_checksum(_substitute(name, generation))
+                yield Damage(path, f"{_describe(path, data)} and has no usable copy", content, loss=RECORDS[name].loss)
+
+    def _has_existed(self, name: str) -> bool:
+        """Return True if a missing file has existed. Version 0.3 creates each one only when it is first needed."""
+        if self._complete or (not self._outdated and spare_files.spare_of(self._path / name).exists()):
+            return True
+        # The first ring needs `ringseq`. `promises` is written with the first quorum, which an epoch needs too.
+        needed = name == RING_SEQ or (name == prepared.NAME and _has_epoch(self._path / "store"))
+        return needed and (self._path / last_config.NAME).exists()
+
+
+def _substitute(name: str, generation: int) -> bytes:
+    """Return the content for a lost file that assumes the worst. generation: that of the cluster key."""
+    if name == RING_SEQ:
+        return ring_seq_reserve.UNKNOWN
+    if name == removed_nodes.NAME:
+        return removed_nodes.RemovedNodes(forgotten=generation).encode()
+    return RECORDS[name].initial
+
+
+def _has_epoch(store: Path) -> bool:
+    try:
+        marker = generations.read_marker(store)
+    except ValueError:
+        return True
+    return marker is not None and marker.position.epoch.seq > 0
+
+
+def _is_valid(name: str, data: bytes) -> bool:
+    try:
+        (RECORDS[name].check if name in RECORDS else strip_checksum)(data)
+    except WireError:
+        return False
+    return True
+
+
+def _describe(path: Path, data: bytes | None) -> str:
+    return f"{path} is {'missing' if data is None else 'damaged'}"
+
+
+# -- the configuration and the keys --------------------------------------------------------------------------------
+
+
+def _check_config(files: NodeFiles) -> tuple[ClusterConfig | None, list[Damage]]:
+    """Return the configuration that the node has after the repair, and the damage to corosync.conf."""
+    text, last = read_file(files.config), _read_last_config(files.state)
+    if last is not None and text == last.text:
+        return last, []
+    advice = "correct the file (`clusterd --check` shows its errors)"
+    try:
+        config = read_config(files.config, files.state, files.node)
+        if last is None or not _looks_damaged(config.text, last.text, files.state):
+            return config, []
+        advice = "raise its config_version if you have changed it on purpose"
+    except ConfigError:
+        if last is None:
+            return None, []
+    source = f"this node's last configuration, version {last.config_version}"
+    return last, [Damage(files.config, _describe(files.config, text), last.text, source, advice=advice if text else "")]
+
+
+def _read_last_config(state: Path) -> ClusterConfig | None:
+    with suppress(WireError, ConfigError):
+        me, text = last_config.decode(strip_checksum(_StateDirectory(state, None).read(last_config.NAME) or b""))
+        return load_config(text, NodeSelector(id=me), active=True)
+    return None
+
+
+def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
+    """Return True if a valid text is a damaged form of the last one, and not one that this node has agreed to."""
+    if last.rstrip(b"\n") == text.rstrip(b"\n") or not is_damaged_copy(text, last):
+        return False
+    agreed = _StateDirectory(state, None).read(prepared.NAME)
+    return agreed is None or text not in prepared.decode(strip_checksum(agreed)).texts
+
+
+def _check_key(path: Path, copy: bytes | None, config: ClusterConfig) -> Iterator[Damage]:
+    """Yield the damage to the cluster key. An administrator may have replaced it with a different one."""
+    data = read_file(path)
+    usable = data is not None and authkey.MIN_KEY <= len(data) <= authkey.MAX_KEY
+    if usable and not (data and copy and is_damaged_copy(data, copy)):
+        return
+    if copy:
+        yield Damage(path, _describe(path, data), copy, "the keyring", manual=False)
+        return
+    text = f"{_describe(path, data)} and has no usable copy"
+    if len(config.transport.nodes) == 1:  # no other node uses it
+        yield Damage(path, text, os.urandom(authkey.NEW_KEY))
+    else:
+        advice = (
+            "copy it from another node, with the same owner and mode; if none has it, run `clusterctl keygen` on one"
+        )
+        yield Damage(path, text, None, advice=advice)
+
+
+def _key_after(path: Path, found: list[Damage]) -> bytes:
+    """Return the cluster key after the repair; empty if there is none."""
+    return next((damage.content for damage in found if damage.path == path), read_file(path)) or b""
+
+
+def _check_identity(path: Path, copy: bytes | None, config: ClusterConfig) -> Iterator[Damage]:
+    data = read_file(path)
+    if _is_listed(data, config) and not (data and copy and is_damaged_copy(data, copy)):
+        return
+    name = config.name_of(config.me)
+    text = _describe(path, data)
+    if data is not None and len(data) == authkey.IDENTITY and not _is_listed(data, config):
+        text = f"{path} does not match the identity listed for {name}"
+    if _is_listed(copy, config):
+        yield Damage(path, text, copy, "its spare", manual=False)
+    elif len(config.transport.nodes) == 1:
+        advice = "run `clusterctl leave --alone`, then `clusterctl create NAME`: this host keeps its files"
+        yield Damage(path, text, None, advice=advice)
+    else:
+        advice = (
+            f"run `clusterctl delnode {name}` on another node, then `clusterctl leave --alone` and `add` on this one"
+        )
+        yield Damage(path, text, None, advice=advice)
+
+
+def _intact_identity(path: Path, config: ClusterConfig) -> bytes | None:
+    data = read_file(path)
+    return data if _is_listed(data, config) else None
+
+
+def _is_listed(private: bytes | None, config: ClusterConfig) -> bool:
+    """Return True if the nodelist has the public half of this key for this node."""
+    listed = config.transport.nodes[config.me].identity
+    return private is not None and len(private) == authkey.IDENTITY and authkey.public_half(private) == listed
