@@ -6,6 +6,7 @@ import time
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+from cfs.io.generations import StoreBusy
 from clusterd.cli.context import CommandContext
 from clusterd.cli.hints import adapt_commands
 from clusterd.cli.output import printable
@@ -20,7 +21,6 @@ from clusterd.state import damage
 from clusterd.state.config_files import NodeFiles
 from clusterd.state.damage import Damage
 from clusterd.state.node_paths import node_paths
-from transport.errors import ClusterError
 
 CONFIRMED = 0
 """The value of --yes that confirms a loss. Without a daemon there is no revision."""
@@ -58,6 +58,13 @@ class StoppedNode:
         found = self.find_damage()
         return printable(f"{found[0].text}: {found[0].hint()}") if found else ""
 
+    def repair(self, found: list[Damage], steps: Steps) -> None:
+        """Replace the damaged files. Raises Denied, OSError, and StoreBusy if the daemon runs."""
+        if self._lab is None:
+            self._place.make_directories()
+        with self.rights():
+            damage.repair(self.files, found, steps)
+
     def start(self) -> None:
         """Start its daemon, and wait until it answers. Raises ClientError."""
         if self._lab is None:
@@ -85,9 +92,8 @@ def recover(context: CommandContext, node: StoppedNode, found: list[Damage]) -> 
         confirm("Continue without this state? (yes/no)", context["yes"] == CONFIRMED, f"--yes {CONFIRMED}")
     steps = Steps(context)
     try:
-        with node.rights():
-            damage.repair(node.files, found, steps)
-    except ClusterError as error:
+        node.repair(found, steps)
+    except StoreBusy as error:
         raise Conflict(str(error), "nothing was changed") from None
     node.start()
     steps("started clusterd")

@@ -20,6 +20,8 @@ def file(facts: NodeFacts) -> Finding:
             f"{path} does not exist: this host is not in a cluster",
             "Run clusterctl create NAME for a new cluster, or clusterctl add ADDR to join an existing one",
         )
+    if facts.damage_hint and facts.file_text is None:
+        return problem(f"cannot read {path}", facts.damage_hint)
     if facts.file_text is None:
         return skipped("only root and the daemon's user may read the file")
     config = facts.config
@@ -64,7 +66,7 @@ def keys(facts: NodeFacts) -> Finding:
     try:
         read_keys(*paths, facts.config)
     except KeyFileError as error:
-        return problem(str(error), "See 'Files' in docs/operations.md")
+        return problem(str(error), facts.damage_hint or "See 'Another file is damaged' in docs/operations.md")
     return ok(f"{paths[0]} and {paths[1].name} are valid")
 
 

@@ -19,7 +19,7 @@ def running(facts: NodeFacts) -> Finding:
     if status is None:
         last = _last_log_line(facts)
         log = f"; last log line: {last}" if last else ""
-        if facts.lab:
+        if facts.lab or facts.damage_hint:
             advice = facts.query_hint
         elif facts.is_hung:
             advice = "The daemon may be hung. To restart it: clusterctl stop && clusterctl start"

@@ -145,10 +145,16 @@ class NodeFacts:
         except OSError:
             return None
 
+    @cached_property
+    def damage_hint(self) -> str:
+        """Which damaged file keeps the daemon from starting, and the next step; "" if none does."""
+        node = self._context.stopped_node() if self.status is None else None
+        return node.hint() if node is not None else ""
+
     @property
     def no_cluster(self) -> bool:
-        """True if corosync.conf does not exist; False if this user lacks permission to check."""
-        return is_missing(str(self.options.config))
+        """True if corosync.conf does not exist and has no copy; False if this user lacks permission to check."""
+        return is_missing(str(self.options.config)) and not self.damage_hint
 
     @cached_property
     def config(self) -> ClusterConfig | None:

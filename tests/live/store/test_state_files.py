@@ -20,6 +20,7 @@ from clusterd.state import cluster_log_file, damage
 from clusterd.state.config_files import NodeFiles
 from tests.harness.cluster import Cluster, clusterctl
 from tests.harness.damage import DAMAGES, flip_bit
+from tests.harness.hosts import hosts
 from tests.harness.tiers import first_are_fast
 from tests.harness.waiting import wait_until
 from transport.checksum import append_checksum, strip_checksum
@@ -302,3 +303,34 @@ def test_a_confirmed_loss_assumes_the_worst(lab: Lab) -> None:
     wait_until(lambda: key_generation(cluster, 1) == 2, "a new cluster key")
     with cluster.client(1) as client:
         assert client.cat("kept")["data"] == b"data"
+
+
+@pytest.mark.system
+@pytest.mark.needs("root")
+def test_a_host_that_has_lost_its_configuration_and_keys_returns(tmp_path: Path) -> None:
+    """No command takes it for a new host, whose files `create` would quarantine."""
+    with hosts(tmp_path, ["one"]) as (host,):
+        host.ctl("create", "prod")
+        host.ctl("fs", "put", "kept", stdin="data")
+        host.ctl("stop")
+        host.run_line("rm /etc/clusterd/*")
+        for command in ("status", "start", "doctor"):
+            done = host.ctl(command, check=False)
+            assert "`clusterctl recover`" in done.stdout + done.stderr and "clusterctl create" not in done.stdout
+        host.ctl("recover")
+        host.ctl("wait-quorum")
+        assert host.ctl("fs", "cat", "kept").stdout == "data"
+
+
+@pytest.mark.full
+@pytest.mark.needs("root")
+def test_a_single_host_keeps_its_files_without_any_copy_of_its_identity(tmp_path: Path) -> None:
+    with hosts(tmp_path, ["one"]) as (host,):
+        host.ctl("create", "prod")
+        host.ctl("fs", "put", "kept", stdin="data")
+        host.ctl("stop")
+        host.run_line("rm /etc/clusterd/identity.key /var/lib/clusterd/identity.key.spare")
+        assert "`clusterctl leave --alone`, then `clusterctl create NAME`" in host.ctl("status", check=False).stderr
+        host.ctl("leave", "--alone", "--yes")
+        host.ctl("create", "prod")
+        assert host.ctl("fs", "cat", "kept").stdout == "data"
