@@ -2,8 +2,8 @@
 
 The database may lag behind the log. Each checkpoint advances it to a later log position in a single transaction.
 Checksums protect all rows and are verified on read: SHA-256 for each entry, the tree's digest for all entries together,
-and CRC-32 for everything else. SQLite's own quick_check runs as well. A flipped bit is therefore detected at startup
-(docs/promises.md, S6).
+and CRC-32 for everything else. SQLite's own integrity_check covers the index. A flipped bit is therefore detected at
+startup (docs/promises.md, S6).
 
     tree       one row per file or directory; inode = the revision that created it
     outcomes   one row per checkpoint, with the packed outcomes that it added
@@ -18,7 +18,7 @@ from __future__ import annotations
 import sqlite3
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -189,7 +189,7 @@ class Database:
             version = self._sql.execute("PRAGMA user_version").fetchone()[0]
             if version != FORMAT:
                 raise DatabaseDamaged(f"{self.path.name}: format {version}, expected {FORMAT}")
-            check = self._sql.execute("PRAGMA quick_check(1)").fetchone()[0]
+            check = self._sql.execute("PRAGMA integrity_check(1)").fetchone()[0]
             if check != "ok":
                 raise DatabaseDamaged(f"{self.path.name}: {check}")
             return self._load()
@@ -236,8 +236,11 @@ class Database:
                 raise DatabaseDamaged(f"{self.path.name}: upload {ident.hex()}: checksum does not match")
             image.staging[ident] = make_upload(data, touched)
 
-    def salvage(self) -> DatabaseRemains:
-        """Return the readable parts of a damaged database. Raises only StoreTooNew."""
+    def salvage(self, spare: Mapping[str, bytes]) -> DatabaseRemains:
+        """Return the readable parts of a damaged database. Raises only StoreTooNew.
+
+        spare: possible contents by path. One replaces the data of a damaged row if it matches the row's checksum.
+        """
         self._sql.text_factory = lambda raw: raw.decode(errors="replace")
         self._rows("PRAGMA writable_schema = ON")  # otherwise, SQLite refuses a file that was cut
         found = DatabaseRemains()
@@ -247,9 +250,11 @@ class Database:
         for inode in inodes.keys() - rows.keys():
             rows.update({row[0]: row for row in self._rows(f"{_TREE} WHERE inode = ?", inode)})
         for row in rows.values():
-            with suppress(*_UNREADABLE):
-                entry = _entry_of(row)
-                found.entries[entry.path] = entry
+            for data in (row[-1], spare.get(row[1])):
+                with suppress(*_UNREADABLE):
+                    entry = _entry_of((*row[:-1], data))
+                    found.entries[entry.path] = entry
+                    break
         paths = {inode: str(row[1]) for inode, row in rows.items()} | inodes
         intact = {entry.created for entry in found.entries.values()}
         found.lost = sorted({path for inode, path in paths.items() if inode not in intact} - found.entries.keys())

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from cfs.io import files
+from cfs.io.database import StoreTooNew
 from cfs.io.logfile import RecoveredLog, read_log, write_segment
 from cfs.io.salvage import salvage, salvage_database
 from cfs.log.dropped_tail import DiscardedEntry, entries_written
@@ -168,7 +169,10 @@ def read_tree(store: Path) -> tuple[dict[str, DiscardedEntry], str]:
         database = salvage_database(store)
         entries = {path: DiscardedEntry.of(entry) for path, entry in sorted(database.entries.items())}
         return entries, "" if database.whole else "the database is damaged: files may be missing"
-    found = salvage(store, Lineage())
+    try:
+        found = salvage(store, Lineage())
+    except StoreTooNew as error:
+        return {}, str(error)
     state = TreeState(found.image.state)
     _replay(state, found.image.tail)
     entries = {entry.path: DiscardedEntry.of(entry) for entry in state.ls(recursive=True)}

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from cfs.io.logfile import CHECKED_FROM, FRAME, HEAD_BYTES, MAGIC, Frame, is_corrupt, read_frame, read_head
-from cfs.log.records import LogPosition, LogRecord
+from cfs.log.records import START, LogPosition, LogRecord
 
 _BLOCK = 4096
 _CRC_OF_BYTE = [zlib.crc32(bytes([byte])) ^ zlib.crc32(b"\0") for byte in range(256)]
@@ -25,13 +25,23 @@ _UNDO = {crc >> 24: (crc << 8 & 0xFFFFFFFF) | byte for byte, crc in enumerate(_C
 class LogRemains:
     """The readable parts of a log.
 
-    records: in ascending order, possibly with gaps.
-    end:     the position of the log's last record; None if an unreadable part may have had later ones.
+    records:  in ascending order, possibly with gaps.
+    end:      the position of the log's last record; None if an unreadable part may have had later ones.
+    unproven: the indexes of the records whose frames were corrected, or could not be checked.
     """
 
     records: list[LogRecord] = field(default_factory=list)
     commit_index: int = 0
     end: LogPosition | None = None
+    unproven: set[int] = field(default_factory=set)
+
+    def intact(self) -> list[LogRecord]:
+        """Return the records that match the CRC of their frame, or the chain of the previous record."""
+        return [
+            record
+            for previous, record in zip([START, *(one.position for one in self.records)], self.records, strict=False)
+            if record.index not in self.unproven or record.follows(previous)
+        ]
 
     def following(self, position: LogPosition) -> list[LogRecord]:
         """Return the records that continue the chain from `position` without a gap."""
@@ -71,7 +81,10 @@ def _read_segment(found: LogRemains, data: bytearray, last: bool) -> None:
     found.end, seed = head or (None, None)
     at = HEAD_BYTES
     while 0 <= at < len(data):
-        frame = read_frame(data, at, seed) or (_correct_frame(data, at, seed) if seed is not None else None)
+        frame = read_frame(data, at, seed)
+        is_proven = frame is not None and seed is not None
+        if frame is None and seed is not None:
+            frame = _correct_frame(data, at, seed)
         if frame is None:
             if last and seed is not None and not is_corrupt(data, at, seed):
                 return  # torn by a crash
@@ -85,6 +98,7 @@ def _read_segment(found: LogRemains, data: bytearray, last: bool) -> None:
         elif frame.records:
             found.drop_after(frame.records[0].index - 1)  # the frame that dropped them may be unreadable
             found.records += frame.records
+            found.unproven.update(() if is_proven else (record.index for record in frame.records))
             found.end = frame.records[-1].position
         if seed is None:  # without the header, only the chain can verify the frames
             found.end = None

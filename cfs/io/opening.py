@@ -111,7 +111,8 @@ def _open_generation(root: Path, number: int) -> tuple[Generation | None, StoreI
     try:
         found, keep = read_log_or_damage(path / "log")
         image, damage = _make_image(loaded, found), found.damage or find_mismatch(loaded, found)
-        _check_level(image)
+        if (level := highest_level(image.tail)) > LEVEL:
+            raise StoreTooNew(level)
         if damage or found.torn:
             salvaged = _salvage(root, number)
             # A last frame with one flipped bit looks torn, but may have been acknowledged.
@@ -128,14 +129,7 @@ def _open_generation(root: Path, number: int) -> tuple[Generation | None, StoreI
 
 def _salvage(root: Path, number: int) -> StoreImage:
     path = generations.generation_path(root, number)
-    image = salvage(path, generations.read_origin(path)).image
-    _check_level(image)
-    return image
-
-
-def _check_level(image: StoreImage) -> None:
-    if (level := highest_level(image.tail)) > LEVEL:
-        raise StoreTooNew(level)
+    return salvage(path, generations.read_origin(path)).image
 
 
 def _repair(

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import hashlib
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
-from cfs.io.database import Database, DatabaseContent, DatabaseRemains
+from cfs.io.database import Database, DatabaseContent, DatabaseRemains, StoreTooNew
 from cfs.io.log_salvage import LogRemains, salvage_log
-from cfs.limits import Limits
+from cfs.limits import LEVEL, Limits
 from cfs.log.disk_requests import StoreHealth, StoreImage
 from cfs.log.dropped_tail import DiscardedEntry, entries_written
 from cfs.log.records import START, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, highest_level
@@ -45,7 +45,11 @@ def salvage(generation: Path, origin: Lineage | None) -> Salvage:
 
     origin: the lineage before the first record, if the generation began with the empty tree.
     """
-    log, database = salvage_log(generation / "log"), salvage_database(generation / "tree.db")
+    log = salvage_log(generation / "log")
+    intact = log.intact()
+    if (level := highest_level(intact)) > LEVEL:  # its operations are unknown here
+        raise StoreTooNew(level)
+    database = salvage_database(generation / "tree.db", intact)
     sources = [database.content] if database.content and database.whole else []
     if origin is not None:
         sources.append(DatabaseContent(StateImage(), START, origin))
@@ -55,7 +59,7 @@ def salvage(generation: Path, origin: Lineage | None) -> Salvage:
     best = max(images, key=lambda one: (one.end.index, -one.position.index), default=None)
     if best is None or not (database.whole or best.end == log.end or best.end.index >= known):
         best = _piece_together(database, log)
-    stranded = [record for record in log.records if record.index > best.end.index]
+    stranded = [record for record in intact if record.index > best.end.index]
     losses = [best.loss] if best.loss else []
     if paths := entries_written(stranded):
         losses.append(f"changes to {_name(paths)} follow a gap in the log, and are only kept in quarantine")
@@ -64,11 +68,15 @@ def salvage(generation: Path, origin: Lineage | None) -> Salvage:
     return Salvage(replace(best, loss="; ".join(losses)), stranded)
 
 
-def salvage_database(path: Path) -> DatabaseRemains:
-    """Return the readable parts of a database, which need not exist. Raises StoreTooNew."""
+def salvage_database(path: Path, records: Iterable[LogRecord] = ()) -> DatabaseRemains:
+    """Return the readable parts of a database, which need not exist. Raises StoreTooNew.
+
+    records: their writes may contain the content of a damaged row.
+    """
+    spare = {name: bytes(one.data) for name, one in entries_written(records).items() if one.data is not None}
     try:
         with closing(Database(path, only_read=True)) as database:
-            return database.salvage()
+            return database.salvage(spare)
     except sqlite3.Error:
         return DatabaseRemains()
 
@@ -97,13 +105,14 @@ def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
 
 def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
     """Return the intact rows and the log's writes as one state, because the position of the rows is unknown."""
-    position = log.records[-1].position if log.records else log.end or LogPosition()
+    records = log.intact()
+    position = records[-1].position if records else log.end or START
     revision = max([position.index, *(entry.revision for entry in database.entries.values())])
     if position == START and revision:  # every other node takes START for the empty tree
         position = LogPosition(revision)
-    limits = replace(Limits(), level=max(1, highest_level(log.records)))
+    limits = replace(Limits(), level=max(1, highest_level(records)))
     state = StateImage(position.index, revision, limits, dict(database.entries))
-    for path, written in entries_written(log.records).items():
+    for path, written in entries_written(records).items():
         if written.type == "removed":
             for below in [one for one in state.entries if one == path or one.startswith(f"{path}/")]:
                 del state.entries[below]
@@ -111,7 +120,7 @@ def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
             kind = DIRECTORY if written.type == "dir" else FILE
             state.revision += 1
             state.entries[path] = _make_entry(written, kind, state.revision, limits.level)
-    epochs = [EpochRecord.decode(record.body) for record in log.records if record.kind is RecordKind.EPOCH]
+    epochs = [EpochRecord.decode(record.body) for record in records if record.kind is RecordKind.EPOCH]
     unknown_origin = [replace(one, ring_id=START.epoch, first_index=0, holders=()) for one in epochs[:1]]
     return DatabaseContent(state, position, Lineage((*unknown_origin, *epochs[-1:])))
 

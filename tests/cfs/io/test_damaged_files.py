@@ -210,6 +210,14 @@ def test_damage_before_the_checkpoint_needs_no_operator(damage: Callable[[Path],
         assert [item.kind for item in list_discarded(scene.folder / "1")] == ["tail", "damaged"]
 
 
+def test_damaged_row_is_repaired_from_an_incomplete_log() -> None:
+    with ended_cluster("alone", clean=True, compacted=True) as scene:
+        database = scene.find(1, "tree.db")
+        flip_bit(database, database.read_bytes().rindex(scene.written["new3"]))
+        scene.start()
+        assert scene.cluster.settled() and not scene.missing()
+
+
 def test_older_node_refuses_to_recover_while_a_damaged_one_has_later_writes() -> None:
     with ended_cluster("only current", clean=True, compacted=False) as scene:
         DAMAGES["empty"](scene.find(1, "MARKER"))
@@ -222,12 +230,12 @@ def test_partial_tree_replaces_an_older_one_only_after_that_is_quarantined() -> 
     """The logs are equal up to a point, but the trees are not. So the other node must not catch up by the log."""
     with ended_cluster("only current", clean=False, compacted=True) as scene:
         database = scene.find(1, "tree.db")
-        flip_bit(database, database.read_bytes().rindex(scene.written["older3"]))
+        flip_bit(database, database.read_bytes().rindex(scene.written["old0"]))
         scene.start()
         assert scene.cluster.replica(1).node_to_recover() == 2
-        assert "older3 may be missing" in scene.cluster.replica(1).survey().loss
+        assert "old0 may be missing" in scene.cluster.replica(1).survey().loss
         scene.recover_on(1)
-        assert scene.missing() == {"older3"} and "older3" in scene.quarantined()
+        assert scene.missing() == {"old0"} and "old0" in scene.quarantined()
 
 
 def test_writes_behind_a_gap_in_the_log_are_named_and_quarantined() -> None:
@@ -237,6 +245,16 @@ def test_writes_behind_a_gap_in_the_log_are_named_and_quarantined() -> None:
         scene.start()
         assert "changes to new2, new3 follow a gap" in scene.recover()
         assert scene.missing() == {"new1", "new2", "new3"} and {"new2", "new3"} <= scene.quarantined()
+
+
+def test_records_of_a_segment_without_a_header_are_used_only_if_they_match_the_chain() -> None:
+    with ended_cluster("alone", clean=False, compacted=True) as scene:
+        scene.find(1, "tree.db").unlink()
+        for segment in scene.folder.glob("1/gen-*/log/*.log"):
+            segment.write_bytes(bytes(20) + segment.read_bytes()[20:].replace(scene.written["new1"], bytes(360)))
+        scene.start()
+        scene.recover()
+        assert {"new0", "new1", "new2", "new3"} & scene.missing() == {"new1"}
 
 
 def test_node_without_any_generation_recovers_to_an_empty_tree() -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+import sqlite3
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from itertools import count, product
 from pathlib import Path
@@ -90,6 +92,17 @@ def test_corrupt_memory_is_not_used_for_a_repair(where: str) -> None:
         else:
             assert scene.cluster.settled() and not scene.missing() and not find_damage(scene)
             assert len(list_discarded(scene.folder / "1")) == 2
+
+
+def test_damaged_index_of_the_database_is_found() -> None:
+    """No read uses the index of the paths, but the next checkpoint would."""
+    with ended_cluster("alone", clean=True, compacted=False) as scene:
+        scene.start()
+        path = scene.find(1, "tree.db")
+        with closing(sqlite3.connect(path)) as sql:
+            (page,) = sql.execute("SELECT rootpage FROM sqlite_schema WHERE name LIKE '%index_tree%'").fetchone()
+        flip_bit(path, path.read_bytes().index(b"older2", (page - 1) * 4096))
+        assert "tree.db" in find_damage(scene)
 
 
 def test_checkpoints_wait_while_the_files_are_read() -> None:
