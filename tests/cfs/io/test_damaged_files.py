@@ -226,6 +226,17 @@ def test_older_node_refuses_to_recover_while_a_damaged_one_has_later_writes() ->
         assert "whose store is damaged" in scene.cluster.replica(2).status().reason
 
 
+def test_damaged_store_is_not_recovered_while_others_can_restore_it() -> None:
+    with ended_cluster("one of three", clean=True, compacted=False) as scene:
+        DAMAGES["empty"](scene.find(1, "MARKER"))
+        for n in scene.cluster.nodes:
+            scene.cluster.start(n)
+        replica = scene.cluster.replica(1)
+        while replica.survey().leader is None:
+            scene.cluster.run(0.0001)
+        assert "are restoring" in replica.survey().objection and replica.node_to_recover() is None
+
+
 def test_partial_tree_replaces_an_older_one_only_after_that_is_quarantined() -> None:
     """The logs are equal up to a point, but the trees are not. So the other node must not catch up by the log."""
     with ended_cluster("only current", clean=False, compacted=True) as scene:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.sim.disk import LATENCY
 from tests.sim.stories.language import StoryCluster
 from tests.sim.stories.story import Story
 from tests.sim.stories.test_arbiter import reconnect, with_arbiter, write_alone
@@ -75,9 +74,8 @@ def recover_slowly(story: Story, narrow: bool) -> None:
     if narrow:
         assert s.expected(1, 2, for_good=True) == ""
         s.run(1.0)
-    disk = s.stage.hosts[1].storage.store
-    disk.latency = (2.5, 2.5)
-    s.stage.clock.at(s.stage.clock.now + 1.0, lambda: setattr(disk, "latency", LATENCY))
+    s.hang_disk(1)
+    s.stage.clock.after(2.5, lambda: s.hang_disk(1, hung=False))
     assert s.recover(1) == ""
     s.ready(1, 2)
     assert s.on_disk(readable) >= {1, 2}
