@@ -129,6 +129,18 @@ def test_the_code_of_a_path_decides_what_helps(code: PathCode, text: str, fix: s
     assert found["text"] == text and (found["fix"] or "").startswith(fix)
 
 
+@pytest.mark.parametrize(("state", "severity"), [("disk_failed", "error"), ("disk_recovering", "warning")])
+@pytest.mark.parametrize(("members", "away"), [([1, 2], 3), ([1], 1)], ids=["another node", "this node"])
+def test_a_node_that_gives_way_is_not_called_offline(members: list[int], away: int, state: Any, severity: str):
+    """Neither are the others, on that node."""
+    backend = FakeBackend()
+    backend.members, backend.quorate = members, len(members) > 1
+    status = backend.status()
+    status["nodes"][away - 1]["gives_way"] = state
+    (found,) = problems.quorum_problems(status, {})
+    assert (found["severity"], found["node"], found["code"]) == (severity, away, "node_gives_way")
+
+
 def test_offline_nodes():
     """An offline node is an error only if the others have lost their quorum."""
     backend = FakeBackend()

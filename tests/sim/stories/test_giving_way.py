@@ -13,6 +13,7 @@ from tests.sim.history import ACKED, Call
 from tests.sim.stories.language import StoryCluster
 from tests.sim.stories.story import Story
 from tests.sim.stories.test_arbiter import reconnect, with_arbiter, write_alone
+from transport.events import PeerMessage
 from transport.ids import NodeId
 
 full = pytest.mark.full
@@ -284,3 +285,25 @@ def test_a_node_that_is_away_does_not_delay_the_rings_of_the_others(story: Story
     s.run(2.0)
     s.leave(3)
     s.until(lambda: s.ring(2) == {2}, "a ring without node 3", within=0.3)
+
+
+@full
+def test_a_node_that_gives_way_in_vain_tries_less_and_less_often(story: Story) -> None:
+    """Each attempt costs both nodes their quorum. The prediction is made wrong, as an older arbiter could make it."""
+    s = with_arbiter(story)
+    s.arbiter.kill()
+    s._running(1).give_way._would_help = lambda: True
+    s.fill_disk(1)
+    s.write(2, "x")
+    s.run(40.0)
+    assert (s.lapses(2), s.quorate()) == (2, {1, 2})
+
+
+def test_unknown_notices_are_ignored(story: Story) -> None:
+    s = with_arbiter(story)
+    s.fill_disk(1)
+    writes_again(s, 2)
+    give_way = s._running(1).give_way
+    for payload in (b"\x62", b"\x62\x01", b"\x62\x01\xff", b"\x62\x02\x04"):
+        give_way.on_peer_message(PeerMessage(2, payload), s.stage.hosts[1].now())
+    assert give_way.away_since is not None
