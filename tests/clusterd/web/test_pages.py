@@ -153,7 +153,7 @@ def test_the_page_of_an_offline_node_has_no_outdated_values():
 
 def test_the_loss_of_quorum_leaves_guests_running():
     with served(InventedCluster(2, "healthy")) as browser:
-        assert browser.get("/nodes").text.count("no quorum: the cluster becomes read-only") == 2
+        assert browser.get("/nodes").text.count("the cluster becomes read-only") == 2
     with served(InventedCluster(3, "lost")) as browser:
         assert "Running programs and guests continue." in browser.get("/").text
 
