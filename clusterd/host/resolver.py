@@ -131,3 +131,9 @@ def find_local(addresses: set[str], bound: Callable[[str], bool] = is_local) -> 
         if ip is not None and not ipaddress.ip_address(ip.partition("%")[0]).is_loopback and bound(ip):
             found.append(text)
     return tuple(found)
+
+
+def find_local_names(addresses: set[str]) -> tuple[str, ...]:
+    """Return the host names among `addresses` that resolve to an address of this host, other than on loopback."""
+    names = sorted(text for text in addresses if parse_ip(text) is None)
+    return tuple(name for name in names if find_local({str(answer[4][0]) for answer in _look_up(name)}))

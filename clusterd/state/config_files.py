@@ -10,7 +10,7 @@ from pathlib import Path
 
 from clusterd.config import authkey
 from clusterd.config.parser import MAX_FILE, ConfigError, Problem, parse
-from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.config.schema import ClusterConfig, NodeSelector, NotListed, load_config
 from clusterd.state import last_config
 
 
@@ -38,8 +38,6 @@ def read_config(
     strict: refuse all other unknown names, as in a change to a running cluster.
     rights: the context in which files are read (see clusterd/host/owner.py).
     """
-    from clusterd.host import resolver
-
     try:
         with rights or nullcontext():
             last = last_config.peek(state)
@@ -47,12 +45,31 @@ def read_config(
                 text = file.read(MAX_FILE + 1)
     except OSError as error:
         raise ConfigError(str(path), [Problem(1, f"Can't read file {path}: {error.strerror}")]) from error
-    me = NodeSelector(node=node, hostname=socket.gethostname())
+    accepted = (last.unknown if last is not None else ()) if strict else None
+    return load_for_this_host(text, str(path), node, accepted, active=last is not None and last.text == text)
+
+
+def load_for_this_host(
+    text: bytes, file: str, node: str | None = None, accepted: tuple[str, ...] | None = None, active: bool = False
+) -> ClusterConfig:
+    """Load a configuration as `load_config` does, for the node with this host's name or one of its addresses.
+
+    node: the name or id of the node instead.
+    Host names among the addresses are resolved only if nothing else identifies the node.
+    """
+    from clusterd.host import resolver
+
+    me, given = NodeSelector(node=node, hostname=socket.gethostname()), set[str]()
     if node is None:
         given = {k.value for p, k in parse(text, []).walk() if p == "nodelist.node" and k.name.endswith("_addr")}
         me.addresses = resolver.find_local(given)
-    accepted = (last.unknown if last is not None else ()) if strict else None
-    return load_config(text, me, str(path), accepted, active=last is not None and last.text == text)
+    try:
+        return load_config(text, me, file, accepted, active)
+    except NotListed:
+        me.addresses = resolver.find_local_names(given)
+        if not me.addresses:
+            raise
+    return load_config(text, me, file, accepted, active)
 
 
 def key_paths(options: argparse.Namespace | NodeFiles, config: ClusterConfig) -> tuple[Path, Path]:
