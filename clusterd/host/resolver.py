@@ -135,5 +135,14 @@ def find_local(addresses: set[str], bound: Callable[[str], bool] = is_local) -> 
 
 def find_local_names(addresses: set[str]) -> tuple[str, ...]:
     """Return the host names among `addresses` that resolve to an address of this host, other than on loopback."""
+    from clusterd.client.errors import Timeout
+    from clusterd.host.deadlines import NAME_TIMEOUT, call_within
+
+    def find() -> tuple[str, ...]:
+        return tuple(name for name in names if find_local({str(answer[4][0]) for answer in _look_up(name)}))
+
     names = sorted(text for text in addresses if parse_ip(text) is None)
-    return tuple(name for name in names if find_local({str(answer[4][0]) for answer in _look_up(name)}))
+    try:
+        return call_within(NAME_TIMEOUT, find, "the names were not resolved") if names else ()
+    except Timeout:
+        return ()

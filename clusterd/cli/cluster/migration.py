@@ -2,44 +2,69 @@
 
 from __future__ import annotations
 
+import socket
 from typing import TYPE_CHECKING
 
 from clusterd.cli.cluster.host import checked_paths
 from clusterd.cli.context import CommandContext
-from clusterd.cli.steps import Steps, confirm
+from clusterd.cli.output import print_error, printable
+from clusterd.cli.steps import Steps, confirm, is_interactive
+from clusterd.client import ClientError
 
 if TYPE_CHECKING:
+    from clusterd.setup.migration.channel import Channel
     from clusterd.setup.migration.drive import Waiting
+    from clusterd.setup.migration.findings import Findings
+    from clusterd.setup.migration.host_steps import HostChangeover
     from clusterd.setup.migration.lockstep import Stack
 
 _COMMANDS = {"clusterd": "clusterctl import", "corosync": "clusterctl import --undo"}
+_WAIT, _WAIT_AT_TERMINAL = 3.0, 30.0
+"""Seconds for which a dry run waits for that on the other nodes."""
 
 
 def run(context: CommandContext) -> int:
+    try:
+        return _run(context)
+    except ClientError as error:
+        if "findings" in error.details and not context.json:  # one line each, before the summary
+            for problem in error.details.pop("problems"):
+                print_error(problem)
+        raise
+
+
+def _run(context: CommandContext) -> int:
     from clusterd.setup.migration import drive
-    from clusterd.setup.processes import service
+    from clusterd.setup.migration.findings import Findings
     from clusterd.setup.undo import resume
 
-    place, steps = checked_paths(context), Steps(context)
-    target = drive.CLUSTERD if not context["undo"] else drive.COROSYNC
-    config = drive.read_cluster(place, target)
-    _lock = None if context["dry-run"] else resume.lock_host_files(place)  # held until this process exits
-    changeover, reports = drive.prepare(place, target, config, context["without"] or (), steps)
-    answer = {"cluster": config.cluster_name, "stack": target, "dry_run": bool(context["dry-run"])}
-    if not changeover.is_cleared():
-        changeover.check()
-        names = ", ".join(node.name for node in config.transport.nodes.values())
-        plan = f"{config.cluster_name} ({names}) can move to {target}"
-        if context["dry-run"]:
-            answer |= {"changed": [], "warnings": steps.warnings, "steps": []}
-            context.print_answer(answer, lambda: f"{plan}, as far as this host can tell; nothing was changed")
-            return 0
-        if not changeover.interrupted:
-            text = "Resources and guests keep running, but nothing manages them meanwhile"
-            confirm(f"{plan}. {text}. Continue? (yes/no)", context["yes"])
-    if target == "clusterd" and not changeover.is_cleared():
-        for obstacle in service.find_obstacles(place):
-            steps.warn(obstacle)
+    place, steps, findings = checked_paths(context), Steps(context), Findings()
+    target, dry_run = drive.COROSYNC if context["undo"] else drive.CLUSTERD, bool(context["dry-run"])
+    with findings.attempt():
+        _lock = None if dry_run else resume.lock_host_files(place)  # held until this process exits
+    prepared = drive.prepare(place, target, context["without"] or (), findings, steps)
+    for conversion in findings.conversions:
+        context.print_note(printable(str(conversion)))
+    unchecked = _rehearse(context, *prepared, findings) if prepared and dry_run else []
+    for warning in findings.warnings:
+        steps.warn(str(warning))
+    findings.raise_problems(socket.gethostname())
+    assert prepared is not None
+    changeover, reports = prepared
+    cluster, names = changeover.config.cluster_name, [node.name for node in changeover.config.transport.nodes.values()]
+    answer = {"cluster": cluster, "stack": target, "dry_run": dry_run, "conversions": findings.describe_conversions()}
+    plan = f"{cluster} ({', '.join(names)}) can move to {target}"
+    if dry_run:
+        answer |= {"changed": [], "warnings": steps.warnings, "steps": [], "unchecked": unchecked}
+        if changeover.is_cleared():
+            plan = f"this host already uses {target}" + ", but its change is incomplete" * changeover.interrupted
+        elif unchecked:
+            plan += f", as far as this host can tell: no dry run answered on {', '.join(unchecked)}"
+        context.print_answer(answer, lambda: printable(f"{plan}; nothing was changed"))
+        return 0
+    if not changeover.is_cleared() and not changeover.interrupted:
+        text = "Resources and guests keep running, but nothing manages them meanwhile"
+        confirm(f"{plan}. {text}. Continue? (yes/no)", context["yes"])
     try:
         drive.run(changeover, reports, lambda waiting: _announce(context, target, waiting))
     except BaseException:
@@ -49,14 +74,30 @@ def run(context: CommandContext) -> int:
             steps.warn(f"the change is incomplete: {text}")
         raise
     answer |= {"changed": steps.done, "warnings": steps.warnings, "steps": steps.done}
-    context.print_answer(answer, lambda: _closing_note(target, config.cluster_name, bool(steps.done)))
+    context.print_answer(answer, lambda: _closing_note(target, cluster, bool(steps.done)))
     return 0
+
+
+def _rehearse(context: CommandContext, changeover: HostChangeover, reports: Channel, findings: Findings) -> list[str]:
+    """Compare this node with the others, and return the names of those that did not answer."""
+    from clusterd.setup.migration import drive
+
+    if changeover.is_cleared():
+        return []
+    patient = is_interactive() and not findings.problems and len(changeover.expected) > 1
+    if patient:
+        text = f"To compare this host with the others, run the same there within {_WAIT_AT_TERMINAL:.0f} s"
+        context.print_note(f"{text}; Ctrl-C skips that.")
+    return drive.rehearse(changeover, reports, findings, _WAIT_AT_TERMINAL if patient else _WAIT)
 
 
 def _announce(context: CommandContext, target: Stack, waiting: Waiting) -> None:
     if waiting.opposed:
         text = f"{', '.join(waiting.opposed)}: the command there works in the other direction"
         text += "; run the same one on all nodes"
+    elif waiting.other_key:
+        text = f"{', '.join(waiting.other_key)}: corosync's key differs from that of this host"
+        text += "; press Ctrl-C, copy one node's key to the others, and run the command again on all nodes"
     elif waiting.quorum:
         text = "waiting until the cluster is quorate"
     elif waiting.absent:

@@ -25,8 +25,10 @@ class Changeover(ABC):
         self.lockstep = lockstep
 
     def run(self) -> Iterator[list[NodeId]]:
-        """Carry out all steps after `check`. Whenever nodes are missing, yield them. Raises ClientError and OSError."""
-        self.describe()
+        """Carry out all steps on a checked host. Whenever nodes are missing, yield them.
+
+        Raises ClientError and OSError.
+        """
         if not self.is_cleared():
             yield from self._complete(Stage.READY)
             self.compare()
@@ -62,16 +64,15 @@ class Changeover(ABC):
         """Return True if an earlier run has completed `clear` in this direction."""
 
     @abstractmethod
-    def check(self) -> None:
-        """Check that this host can change its stack, without changing anything. Raises ClientError."""
-
-    @abstractmethod
     def describe(self) -> None:
         """Collect the facts that the other nodes need (Report.facts)."""
 
     @abstractmethod
     def compare(self) -> None:
-        """Compare the reports of all nodes. Raises ClientError; then it does so on every node."""
+        """Compare the reports of all nodes. This is the last check.
+
+        Raises ClientError; then it does so on every node.
+        """
 
     @abstractmethod
     def begin(self) -> None:

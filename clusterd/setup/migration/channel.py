@@ -6,18 +6,24 @@ The reports use a port from the range that firewalls allow between the nodes of 
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import select
 import socket
+import sys
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
 
 from clusterd.client import Failed
 from clusterd.config.schema import ClusterConfig
+from clusterd.host import resolver
 from clusterd.setup.addresses import resolve_address
 from clusterd.setup.migration.lockstep import MAX_MESSAGE, Lockstep
-from transport.ids import FIRST_PORT, MAX_LINKS, NodeId
+from transport.ids import FIRST_PORT, MAX_LINKS, LinkId, NodeId
 
+_WILDCARDS = ("0.0.0.0", "::")
 _INTERVAL = 0.1
 """Seconds between two reports to the same node."""
 _LINGER = 0.5
@@ -25,28 +31,26 @@ _LINGER = 0.5
 nothing to do must notice that others still need it."""
 
 
-def find_addresses(config: ClusterConfig) -> dict[NodeId, list[str]]:
-    """Return the IP addresses of each node on all links. Raises Failed if a host name does not resolve."""
-    found: dict[NodeId, list[str]] = {}
-    for node in config.transport.nodes.values():
-        for name in node.addresses.values():
-            ip = resolve_address(name, config.ip_version)
-            if ip is None:
-                raise Failed(f"{name}, an address of {node.name}, does not resolve on this host")
-            found.setdefault(node.id, []).append(ip)
-    return found
+def find_addresses(config: ClusterConfig) -> dict[NodeId, dict[LinkId, str]]:
+    """Return the IP address of each node on each link. Host names that do not resolve are omitted."""
+    return {
+        node.id: {link: ip for link, name in node.addresses.items() if (ip := resolve_address(name, config.ip_version))}
+        for node in config.transport.nodes.values()
+    }
 
 
 class Channel:
     """Sends this node's reports and receives those of the others.
 
-    peers: the addresses of the other nodes.
+    peers:     the addresses of the other nodes.
+    other_key: the nodes from whose address and port the last message had a wrong signature.
     """
 
     def __init__(self, config: ClusterConfig, peers: Mapping[NodeId, Sequence[str]]) -> None:
         """Open the port. Raises Failed if it is in use."""
         used = {link.port for link in config.transport.links.values()}
         self.port = next(port for port in range(FIRST_PORT + MAX_LINKS - 1, 0, -1) if port not in used)
+        self.other_key: frozenset[NodeId] = frozenset()
         self._peers = peers
         self._sockets: dict[int, socket.socket] = {}
         for family in sorted({_family(ip) for addresses in peers.values() for ip in addresses}):
@@ -79,25 +83,62 @@ class Channel:
         for node, addresses in self._peers.items():
             for ip in addresses:
                 with contextlib.suppress(OSError):  # the link is down
-                    self._sockets[_family(ip)].sendto(lockstep.encode(node), (ip, self.port))
+                    self._sockets[_family(ip)].sendto(lockstep.encode(node), _socket_address(ip, self.port))
         deadline = time.monotonic() + _INTERVAL
         while (left := deadline - time.monotonic()) > 0:
             for ready in select.select([*self._sockets.values()], [], [], left)[0]:
                 with contextlib.suppress(OSError):
-                    lockstep.receive(ready.recv(MAX_MESSAGE))
+                    data, (ip, port, *_) = ready.recvfrom(MAX_MESSAGE)
+                    lockstep.receive(data)
+                    senders = {node for node, addresses in self._peers.items() if ip in addresses and port == self.port}
+                    self.other_key = self.other_key - senders if lockstep.is_signed(data) else self.other_key | senders
 
 
-def hold_ports(config: ClusterConfig, own: Sequence[str]) -> contextlib.ExitStack:
-    """Occupy this node's ports of all links, so that no cluster stack can start on this host.
+def hold_ports(config: ClusterConfig, own: Mapping[LinkId, str], held: Collection[LinkId] = ()) -> contextlib.ExitStack:
+    """Occupy this node's ports, so that no cluster stack can start on this host.
 
     Return the sockets, which free the ports when they are closed. Raises Failed if a port is in use.
 
-    own: this node's addresses.
+    own:  this node's addresses. Those that the host does not have are skipped: both stacks run without such a link.
+    held: links to skip as well.
     """
     with contextlib.ExitStack() as opened:
-        for link, ip in zip(config.transport.nodes[config.me].addresses, own, strict=True):
-            opened.enter_context(_bind(ip, config.transport.links[link].port))
+        for link, ip in own.items():
+            if link not in held and resolver.is_local(ip):
+                opened.enter_context(_bind(ip, config.transport.links[link].port))
         return opened.pop_all()
+
+
+def try_ports(config: ClusterConfig, own: Mapping[LinkId, str], stacks: Collection[int]) -> None:
+    """Raise Failed if `hold_ports` would, after the processes in `stacks` have exited."""
+    sockets = set()
+    for pid in stacks:
+        for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+            with contextlib.suppress(FileNotFoundError):
+                sockets.add(str(descriptor.readlink()))
+    tables = [table for table in (Path("/proc/net/udp"), Path("/proc/net/udp6")) if table.exists()]
+    rows = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
+    theirs = {_parse_address(row[1]) for row in rows if f"socket:[{row[9]}]" in sockets}
+    ports = {link: config.transport.links[link].port for link in own}
+    held = [
+        link for link, ip in own.items() if any((one, ports[link]) in theirs for one in (ip.split("%")[0], *_WILDCARDS))
+    ]
+    hold_ports(config, own, held).close()
+
+
+def _parse_address(text: str) -> tuple[str, int]:
+    """Return the IP address and the port of a socket in /proc/net/udp, which has words in the host's byte order."""
+    words, _, port = text.partition(":")
+    packed = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
+    return str(ipaddress.ip_address(packed)), int(port, 16)
+
+
+def _socket_address(ip: str, port: int) -> tuple[Any, ...]:
+    """Return the argument for `bind` and `sendto`, with the scope of a link-local address. Raises OSError."""
+    address, _, scope = ip.partition("%")
+    return (
+        (address, port, 0, int(scope) if scope.isdecimal() else socket.if_nametoindex(scope)) if scope else (ip, port)
+    )
 
 
 def _family(ip: str) -> int:
@@ -110,7 +151,7 @@ def _bind(ip: str, port: int) -> socket.socket:
     try:
         if family == socket.AF_INET6:
             made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        made.bind((ip, port))
+        made.bind(_socket_address(ip, port))
     except OSError as error:
         made.close()
         text = f"cannot use UDP port {port}{f' of {ip}' if ip else ''}: {error.strerror}"

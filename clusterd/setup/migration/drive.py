@@ -1,24 +1,27 @@
-"""Runs a changeover on this host together with the other nodes."""
+"""Prepares a changeover of this host, and runs it together with the other nodes.
+
+A dry run and a run share `prepare` and `Changeover.compare`. They contain every check, and the run changes nothing
+before all nodes have passed both.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from clusterd.client import Conflict, Failed, UsageError
-from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
 from clusterd.setup import create
-from clusterd.setup.migration import channel, old_config, progress
+from clusterd.setup.migration import channel, host_checks, old_config, progress, to_clusterd, to_corosync
 from clusterd.setup.migration.channel import Channel
-from clusterd.setup.migration.host_steps import HostChangeover
+from clusterd.setup.migration.findings import Findings
+from clusterd.setup.migration.host_steps import HostChangeover, Reporter
 from clusterd.setup.migration.lockstep import RUN, Lockstep, Stack
-from clusterd.setup.migration.to_clusterd import ToClusterd
-from clusterd.setup.migration.to_corosync import ToCorosync
-from clusterd.setup.processes.service import ReportStep
 from clusterd.state.node_paths import NodePaths
+from transport.ids import NodeId
 
 CLUSTERD: Stack = "clusterd"
 COROSYNC: Stack = "corosync"
@@ -26,81 +29,135 @@ _POLL = 0.05
 """Seconds between two looks at the state that this node is waiting for."""
 _PATIENCE = 3.0
 """Seconds to wait at one stage before the user is told why."""
+_QUOTED = 300
+"""Characters of a problem that a dry run sends to the other nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
     """The nodes for which this one has to wait, by name.
 
-    absent:  those on which the command does not run.
-    opposed: those on which it works in the other direction.
-    quorum:  True if all nodes are present, but the cluster is not quorate yet.
+    absent:    those on which the command does not run, or only as a dry run.
+    opposed:   those on which it works in the other direction.
+    other_key: those whose reports are signed with another key.
+    quorum:    True if all nodes are present, but the cluster is not quorate yet.
     """
 
     nodes: tuple[str, ...]
     absent: tuple[str, ...]
     opposed: tuple[str, ...]
+    other_key: tuple[str, ...]
     quorum: bool
 
 
-def read_cluster(place: NodePaths, target: Stack) -> ClusterConfig:
-    """Return the configuration of the cluster that this host is in. Raises Conflict if it cannot change its stack."""
-    last, present = progress.read(place), create.cluster_config(place)
-    if present is not None and last is None:
-        text = f"this host is in the cluster {present.cluster_name}, which was not imported"
-        raise Conflict(text, "nothing was changed")
-    if present is None and last is None and target == "corosync":
-        raise Conflict("this host's cluster was not imported", "nothing was changed")
-    if present is not None:
-        return present
-    if not old_config.CONFIG.exists():
-        text = f"this host has no corosync cluster: {old_config.CONFIG} does not exist"
-        raise Conflict(text, "to create a cluster, run clusterctl create NAME")
-    return old_config.check(old_config.CONFIG.read_bytes())
-
-
 def prepare(
-    place: NodePaths, target: Stack, config: ClusterConfig, without: Collection[str], report: ReportStep
-) -> tuple[HostChangeover, Channel]:
-    """Return the changeover of this host and the connection to the other nodes. Nothing is changed yet.
+    place: NodePaths, target: Stack, without: Collection[str], findings: Findings, reporter: Reporter
+) -> tuple[HostChangeover, Channel] | None:
+    """Try everything that the changeover needs on this host, without changing anything.
+
+    Return the changeover and the connection to the other nodes, or None if a problem prevents even that. All problems
+    are added to `findings`. Raises Conflict if there is no such cluster, and UsageError.
 
     without: names of nodes that are switched off.
     """
+    present, last = _read_state(place, target)
+    cleared = last is not None and last.target == target and last.cleared
+    source = old_config.CONFIG if present is None else old_config.ORIGINAL
+    if not source.exists():
+        hint = "copy it from another node" if present else "to create a cluster, run clusterctl create NAME"
+        raise Conflict(f"corosync's configuration is missing: {source} does not exist", hint)
+    config, secret = present, None
+    if present is None:
+        config = old_config.try_conversion(source.read_bytes(), {}, findings)
+        if target == COROSYNC:  # the conversions are those of the import
+            findings.conversions, findings.warnings = [], []
+    with findings.attempt():
+        secret = old_config.read_key(source)
+    if not cleared:
+        host_checks.check_programs(findings)
+        (to_clusterd if target == CLUSTERD else to_corosync).check_host(place, findings)
+    if config is None:
+        return None
+    absent = _find_absent(config, without)
+    if absent and target == CLUSTERD and not cleared:
+        raise Conflict("all nodes must take part in the import", "start the missing ones, or go back with --undo")
+    addresses = channel.find_addresses(config)
+    own = addresses.pop(config.me)
+    peers = {node: list(found.values()) for node, found in addresses.items() if node not in absent}
+    lockstep = Lockstep(config.me, peers, secret or b"", target, os.urandom(RUN // 2).hex())
+    kind = to_clusterd.ToClusterd if target == CLUSTERD else to_corosync.ToCorosync
+    with findings.attempt():
+        changeover = kind(place, lockstep, config, own, absent, reporter)
+        if not cleared:
+            changeover.check(findings)
+        changeover.describe()
+        reports = Channel(config, peers)
+        return None if secret is None else (changeover, reports)
+    return None
+
+
+def _read_state(place: NodePaths, target: Stack) -> tuple[ClusterConfig | None, progress.Progress | None]:
+    """Return clusterd's configuration and the last changeover. Raises Conflict if this host cannot change its stack."""
+    last, present = progress.read(place), create.cluster_config(place)
+    if present is not None and last is None:
+        text = f"this host is in the cluster {present.cluster_name}, but was not imported"
+        raise Conflict(text, "nothing was changed; remove this node before its cluster goes back to corosync")
+    with place.owner_rights():
+        # After this host's first report, the other nodes may have begun. They need this one to go back.
+        has_reported = place.identity.exists() and not place.config.exists()
+    if last is None and target == COROSYNC and not has_reported:
+        raise Conflict("this host's cluster was not imported", "nothing was changed")
+    return present, last
+
+
+def _find_absent(config: ClusterConfig, without: Collection[str]) -> set[NodeId]:
     names = {node.name: node.id for node in config.transport.nodes.values()}
     if unknown := sorted(set(without) - names.keys()):
         raise UsageError(f"there is no node {unknown[0]}; the nodes are {', '.join(names)}")
-    absent = {names[name] for name in without}
-    if config.me in absent:
+    if config.name_of(config.me) in without:
         raise UsageError(f"{config.name_of(config.me)} is this node")
-    try:
-        secret = authkey.read_authkey(old_config.AUTHKEY)
-    except authkey.KeyFileError as error:
-        hint = f"create it with corosync-keygen on one node, and copy it to {old_config.AUTHKEY} on all others"
-        raise Failed(str(error), "" if old_config.AUTHKEY.exists() else hint) from None
-    addresses = channel.find_addresses(config)
-    own = addresses.pop(config.me)
-    peers = {node: found for node, found in addresses.items() if node not in absent}
-    lockstep = Lockstep(config.me, peers, secret, target, os.urandom(RUN // 2).hex())
-    kind = ToClusterd if target == "clusterd" else ToCorosync
-    changeover = kind(place, lockstep, config, own, absent, report)
-    if absent and target == "clusterd" and not changeover.is_cleared():
-        raise Conflict("all nodes must take part in the import", "start the missing ones, or go back with --undo")
-    return changeover, Channel(config, peers)
+    return {names[name] for name in without}
+
+
+def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, seconds: float) -> list[str]:
+    """Compare this node with those on which the command runs too, and return the names of the others.
+
+    The reports of a dry run complete no stage, so they let no other node begin. Problems are added to `findings`.
+    seconds: how long to wait for the other nodes. Ctrl-C ends the wait.
+    """
+    lockstep, deadline = changeover.lockstep, time.monotonic() + seconds
+    lockstep.add_facts(dry_run=True, problem="".join(one.located for one in findings.problems[:1])[:_QUOTED])
+    others = changeover.expected - {lockstep.me}
+    with reports.exchange_reports(lockstep), contextlib.suppress(KeyboardInterrupt):
+        while others - lockstep.reports.keys() - reports.other_key and time.monotonic() < deadline:
+            time.sleep(_POLL)
+    name = changeover.config.name_of
+    for node in sorted(reports.other_key - lockstep.reports.keys()):
+        findings.refuse(Conflict(f"{name(node)} has another key than this host", "copy one node's key to the others"))
+    for node, report in sorted(lockstep.reports.items()):
+        if report.facts.get("problem"):
+            findings.refuse(Failed(f"on {name(node)}: {report.facts['problem']}", "see the command's output there"))
+    lockstep.reports = {node: one for node, one in lockstep.reports.items() if one.target == lockstep.target}
+    changeover.find_differences(findings)
+    return [name(node) for node in sorted(others - lockstep.reports.keys())]
 
 
 def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waiting], None]) -> None:
     """Run the changeover to its end. announce: called when this takes longer, and whenever the reason changes."""
     lockstep, name = changeover.lockstep, changeover.config.name_of
     stage, since, known = lockstep.stage, time.monotonic(), None
+    changeover.commit_facts()
     with reports.exchange_reports(lockstep):
         for missing in changeover.run():
             time.sleep(_POLL)
             if lockstep.stage != stage:
                 stage, since, known = lockstep.stage, time.monotonic(), None
+            running = {node for node, report in lockstep.reports.items() if not report.facts.get("dry_run")}
             waiting = Waiting(
                 tuple(map(name, missing)),
-                tuple(name(node) for node in missing if node != lockstep.me and node not in lockstep.reports),
-                tuple(map(name, lockstep.opposed())),
+                tuple(name(node) for node in missing if node != lockstep.me and node not in running),
+                tuple(name(node) for node in lockstep.opposed() if node in running),
+                tuple(name(node) for node in missing if node in reports.other_key and node not in running),
                 missing == [lockstep.me],
             )
             if waiting != known and time.monotonic() - since > _PATIENCE:

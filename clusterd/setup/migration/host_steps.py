@@ -3,26 +3,41 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
+import socket
 import time
 from abc import abstractmethod
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
+from typing import Protocol
 
-from clusterd.client import Conflict
+from clusterd import __version__
+from clusterd.client import Conflict, Failed
 from clusterd.config.schema import ClusterConfig
+from clusterd.config.version import with_version
+from clusterd.host import resolver
 from clusterd.setup import create
+from clusterd.setup.addresses import resolve_address
 from clusterd.setup.migration import channel, old_config, pacemaker, pmxcfs_database, programs, progress
 from clusterd.setup.migration.changeover import Changeover
+from clusterd.setup.migration.findings import Finding, Findings
 from clusterd.setup.migration.lockstep import Lockstep
-from clusterd.setup.migration.programs import CLUSTER_MANAGER, COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS
+from clusterd.setup.migration.programs import CLUSTER_MANAGER, COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS, QDEVICE
 from clusterd.setup.migration.progress import Progress
 from clusterd.setup.processes import service
-from clusterd.setup.processes.service import ReportStep
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
-from transport.ids import NodeId
+from transport.ids import LinkId, NodeId
 
 _MANAGERS = {one.unit: one for one in (PACEMAKER, LOCAL_MANAGER, CLUSTER_MANAGER)}
+
+
+class Reporter(Protocol):
+    """Shows completed steps and warnings to the user."""
+
+    def __call__(self, sentence: str) -> None: ...
+
+    def warn(self, sentence: str | None) -> None: ...
 
 
 class HostChangeover(Changeover):
@@ -31,7 +46,7 @@ class HostChangeover(Changeover):
     config:  the cluster's configuration. Its addresses are the same in both stacks.
     own:     this host's IP address on each link.
     without: nodes that are switched off and do not take part.
-    report:  called for each completed step.
+    report:  receives each completed step.
     """
 
     def __init__(
@@ -39,9 +54,9 @@ class HostChangeover(Changeover):
         place: NodePaths,
         lockstep: Lockstep,
         config: ClusterConfig,
-        own: list[str],
+        own: Mapping[LinkId, str],
         without: Collection[NodeId],
-        report: ReportStep,
+        report: Reporter,
     ) -> None:
         super().__init__(lockstep)
         self.place = place
@@ -62,7 +77,11 @@ class HostChangeover(Changeover):
         else:
             managers = tuple(dict.fromkeys((*self._last.managers, *running)))
             self._new = replace(self._last, target=self.target, cleared=self.is_cleared(), managers=managers)
-        lockstep.add_facts(maintenance=self._new.maintenance, serves=self.is_cleared() and self.has_files())
+        lockstep.add_facts(
+            maintenance=self._new.maintenance,
+            serves=self.is_cleared() and self.has_files(),
+            pacemaker=PACEMAKER.unit in self._new.managers,
+        )
 
     @property
     def managers(self) -> tuple[str, ...]:
@@ -92,11 +111,84 @@ class HostChangeover(Changeover):
     def is_cleared(self) -> bool:
         return self._last is not None and self._last.target == self.target and self._last.cleared
 
+    def read_old_config(self) -> bytes:
+        """Return corosync's configuration, as `stop_clusterd` leaves it. clusterd-compat overwrites that file."""
+        current = create.cluster_config(self.place)
+        if current is None:
+            return old_config.CONFIG.read_bytes()
+        original = old_config.ORIGINAL.read_bytes()
+        if self.target == "clusterd" and self.is_cleared():
+            return original
+        return old_config.convert_back(current.text, original)
+
+    def describe(self) -> None:
+        digest = hashlib.sha256(with_version(self.read_old_config(), 0)).hexdigest()
+        self.lockstep.add_facts(version=__version__, config=digest, begun=self.interrupted or self.is_cleared())
+
+    def commit_facts(self) -> None:
+        """Store what `describe` has made up, before other nodes rely on it. A dry run omits this."""
+
+    def check(self, findings: Findings) -> None:
+        """Try what the change needs on this host with this configuration, and add the results to `findings`."""
+        text = self.read_old_config()
+        self._check_addresses(text, findings)
+        with findings.attempt():
+            daemon = service.running_pid(self.place)
+            stacks = [*programs.find_processes(COROSYNC.process), *([daemon] if daemon else [])]
+            channel.try_ports(self.config, self._own, stacks)
+        if programs.is_running(PACEMAKER):
+            with findings.attempt():
+                self._check_node_attributes(text, findings)
+
+    def _check_addresses(self, text: bytes, findings: Findings) -> None:
+        config = self.config
+        file = str(old_config.CONFIG) if create.cluster_config(self.place) is None else None  # else it differs
+        for node in config.transport.nodes.values():
+            for name in node.addresses.values():
+                if resolve_address(name, config.ip_version) is None:
+                    error = Failed(f"{name}, an address of {node.name}, does not resolve", "add it to /etc/hosts")
+                    findings.refuse(error, file, old_config.find_line(text, name) if file else None)
+        missing = {link: ip for link, ip in self._own.items() if not resolver.is_local(ip)}
+        for link, ip in missing.items():
+            line = old_config.find_line(text, config.transport.nodes[config.me].addresses[link]) if file else None
+            sentence, hint = f"this host does not have {ip}, its address on link {link}", "bring that interface up"
+            if len(missing) == len(self._own):
+                findings.refuse(Failed(sentence, hint), file, line)
+            else:
+                findings.warnings.append(Finding(f"{sentence}; the link stays down", hint, file, line))
+
+    def _check_node_attributes(self, text: bytes, findings: Findings) -> None:
+        """Refuse to change the id of a node for which Pacemaker stores attributes. It would forget them."""
+        ids = zip(self.config.transport.nodes, old_config.list_corosync_ids(text), strict=False)
+        changing = {node: old if self.target == "clusterd" else node for node, old in ids if node != old}
+        attributes = pacemaker.list_node_attributes() if changing else {}
+        for node, present in changing.items():
+            if names := ", ".join(attributes.get(str(present), ())):
+                name = self.config.name_of(node)
+                sentence = f"{name} gets another id, so Pacemaker would forget its attributes: {names}"
+                hint = "in maintenance mode, delete them with crm_attribute; set them again after the change"
+                findings.refuse(Conflict(sentence, hint))
+
+    @abstractmethod
+    def find_differences(self, findings: Findings) -> None:
+        """Add what differs between this node and those that have reported to `findings`."""
+
+    def find_other_configs(self) -> str:
+        """Return the names of the nodes whose corosync gets another configuration than this host's, or ""."""
+        own, reports = self.lockstep.facts["config"], sorted(self.lockstep.reports.items())
+        return ", ".join(self.config.name_of(node) for node, one in reports if one.facts.get("config", own) != own)
+
     def compare(self) -> None:
-        """Find out whether Pacemaker was in maintenance mode before the first node began. That node still knows it."""
+        """Find out, too, whether Pacemaker was in maintenance mode before the first node began. That node knows it."""
+        findings = Findings()
+        self.find_differences(findings)
+        findings.raise_problems(socket.gethostname())
+        for warning in findings.warnings:
+            self.report.warn(str(warning))
         reports = self.lockstep.reports.values()
         kept = all(report.facts["maintenance"] for report in reports) and self._new.maintenance
-        self._new = replace(self._new, maintenance=kept)
+        unmanaged = sum(not report.facts.get("pacemaker", True) for report in reports)
+        self._new = replace(self._new, maintenance=kept, unmanaged=unmanaged)
 
     def begin(self) -> None:
         progress.write(self.place, self._new)
@@ -119,9 +211,10 @@ class HostChangeover(Changeover):
         self.stop_clusterd()
         if programs.stop(PMXCFS):
             self.report("stopped pmxcfs")
-        if programs.stop(COROSYNC):
-            self.report("stopped corosync")
-        programs.forbid_start(COROSYNC, PMXCFS)
+        for program in (QDEVICE, COROSYNC):
+            if programs.stop(program):
+                self.report(f"stopped {program.process}")
+        programs.forbid_start(COROSYNC, PMXCFS, *([QDEVICE] if self.config.device else []))
         self._held = channel.hold_ports(self.config, self._own)  # so neither stack can start until `free_ports`
 
     def free_ports(self) -> None:
@@ -171,7 +264,7 @@ class HostChangeover(Changeover):
     def resume_management(self) -> bool:
         if PACEMAKER.unit not in self._new.managers or self._new.finished:
             return True
-        if not pacemaker.is_complete(len(self.expected)):
+        if not pacemaker.is_complete(len(self.expected) - self._new.unmanaged):
             return False
         if not self._new.maintenance and pacemaker.in_maintenance():
             pacemaker.end_maintenance()
@@ -182,14 +275,3 @@ class HostChangeover(Changeover):
         if not self._new.finished:
             self._new = replace(self._new, finished=True)
             progress.write(self.place, self._new)
-
-
-def check_programs() -> None:
-    """Raise Conflict if a program on this host cannot continue without the cluster."""
-    for name, reason in (
-        ("dlm_controld", "file systems and volumes that use its locks would freeze: unmount them, then stop it"),
-        ("sbd", "it would reset this host: disable it, and enable it again after the change"),
-        ("corosync-qdevice", "remove the quorum device first"),
-    ):
-        if programs.find_processes(name):
-            raise Conflict(f"{name} is running on this host", reason)

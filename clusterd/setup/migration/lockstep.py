@@ -108,14 +108,17 @@ class Lockstep:
         text = json.dumps(fields, separators=(",", ":")).encode()
         return hmac.digest(self._key, text, hashlib.sha256) + text
 
+    def is_signed(self, data: bytes) -> bool:
+        """Return True if a message is signed with this cluster's key."""
+        return len(data) <= MAX_MESSAGE and hmac.compare_digest(
+            data[:_MAC], hmac.digest(self._key, data[_MAC:], hashlib.sha256)
+        )
+
     def receive(self, data: bytes) -> None:
         """Record another node's report. Ignore messages that are invalid, outdated or not for this run."""
-        text = data[_MAC:]
-        if len(data) > MAX_MESSAGE or not hmac.compare_digest(
-            data[:_MAC], hmac.digest(self._key, text, hashlib.sha256)
-        ):
+        if not self.is_signed(data):
             return
-        fields = json.loads(text)  # a signed message is one of `encode`
+        fields = json.loads(data[_MAC:])  # a signed message is one of `encode`
         sender = fields["from"]
         if fields["to"] != self.me or sender not in self._others:
             return

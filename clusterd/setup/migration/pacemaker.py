@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from xml.etree import ElementTree
 
+from clusterd.client import Conflict
 from clusterd.host.deadlines import run_command
 from clusterd.setup.migration import programs
 from clusterd.setup.migration.programs import PACEMAKER
@@ -16,6 +17,7 @@ from clusterd.setup.migration.programs import PACEMAKER
 OLDEST = (2, 0)
 """The oldest supported version."""
 _ONLINE = ("member", "true", "false")
+_STATUS = ("crm_mon", "--one-shot", "--output-as=xml")
 _PROPERTY = ("crm_attribute", "--type", "crm_config", "--name", "maintenance-mode")
 
 
@@ -23,6 +25,20 @@ def read_version() -> tuple[int, int]:
     """Return the major and minor version. Raises Failed if Pacemaker is not installed."""
     found = re.search(r"Pacemaker (\d+)\.(\d+)", programs.run("pacemakerd", "--version"))
     return (int(found[1]), int(found[2])) if found else (0, 0)
+
+
+def check_tools() -> None:
+    """Raise ClientError unless Pacemaker is new enough, and all commands that the change needs answer."""
+    if (version := read_version()) < OLDEST:
+        raise Conflict(f"Pacemaker {version[0]}.{version[1]} is too old", "update it first")
+    for command in (("crm_attribute", "--version"), ("crm_resource", "--version"), _STATUS):
+        programs.run(*command)
+
+
+def list_node_attributes() -> dict[str, list[str]]:
+    """Return the names of the permanent attributes of each node, by the node's id. Raises Failed."""
+    nodes = ElementTree.fromstring(programs.run("cibadmin", "--query", "--scope", "nodes"))
+    return {node.get("id", ""): [pair.get("name", "") for pair in node.iter("nvpair")] for node in nodes}
 
 
 def in_maintenance() -> bool:
@@ -49,7 +65,7 @@ def is_complete(nodes: int) -> bool:
     if not programs.is_running(PACEMAKER):
         return False
     try:
-        status = ElementTree.fromstring(programs.read_output("crm_mon", "--one-shot", "--output-as=xml"))
+        status = ElementTree.fromstring(programs.read_output(*_STATUS))
     except ElementTree.ParseError:
         return False
     states = [(one.get("type"), one.get("online"), one.get("pending")) for one in status.findall("./nodes/node")]

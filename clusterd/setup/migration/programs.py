@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -22,6 +23,7 @@ from clusterd.state.node_paths import NodePaths
 
 _STOP_PATIENCE = 180.0
 """Seconds within which a program must exit. Proxmox VE's resource manager first reports to the other nodes."""
+_UNIT_FOLDERS = ("/lib", "/usr/lib", "/usr/local/lib")
 _NAME_BYTES = 15  # of a process's name in the kernel
 
 
@@ -43,6 +45,15 @@ LOCAL_MANAGER = Program("pve-ha-lrm", "pve-ha-lrm", ("pve-ha-lrm", "start"))
 CLUSTER_MANAGER = Program("pve-ha-crm", "pve-ha-crm", ("pve-ha-crm", "start"))
 COROSYNC = Program("corosync", "corosync", ("corosync",))
 PMXCFS = Program("pve-cluster", "pmxcfs", ("pmxcfs",))
+QDEVICE = Program("corosync-qdevice", "corosync-qdevice", ("corosync-qdevice",))
+
+
+class CommandFailed(Failed):
+    """A command of the old stack that has ended with an error. output: what it has printed."""
+
+    def __init__(self, command: str, output: str) -> None:
+        super().__init__(f"{command}: {output}")
+        self.output = output
 
 
 def find_processes(name: str) -> list[int]:
@@ -62,6 +73,12 @@ def _namespace(pid: str) -> Path:
 
 def is_running(program: Program) -> bool:
     return bool(find_processes(program.process))
+
+
+def is_installed(program: Program) -> bool:
+    """Return True if `start` will find the program and, with systemd, the unit of its package."""
+    units = (Path(folder, "systemd/system", f"{program.unit}.service") for folder in _UNIT_FOLDERS)
+    return shutil.which(program.command[0]) is not None and (not service.has_systemd() or any(map(Path.exists, units)))
 
 
 def stop(program: Program) -> bool:
@@ -133,7 +150,7 @@ def run(*command: str) -> str:
     """Run a command of the old stack and return its output. Raises Failed."""
     done = _run(*command)
     if done.returncode:
-        raise Failed(f"{' '.join(command)}: {(done.stderr or done.stdout).strip()}")
+        raise CommandFailed(" ".join(command), (done.stderr or done.stdout).strip())
     return done.stdout
 
 
@@ -144,7 +161,9 @@ def read_output(*command: str) -> str:
 
 def _run(*command: str) -> subprocess.CompletedProcess[str]:
     try:
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=_STOP_PATIENCE)
+        return subprocess.run(
+            command, input="", capture_output=True, text=True, errors="replace", check=False, timeout=_STOP_PATIENCE
+        )
     except FileNotFoundError:
         raise Failed(f"{command[0]} is not installed on this host") from None
     except subprocess.TimeoutExpired:

@@ -22,6 +22,7 @@ class Progress:
     finished:    True once the resources are managed again.
     managers:    the units of the programs that managed resources and must be started again.
     maintenance: True if Pacemaker was in maintenance mode before, so that it must stay in it.
+    unmanaged:   the number of nodes on which Pacemaker did not run, so that it must not wait for them.
     """
 
     target: Stack
@@ -29,6 +30,7 @@ class Progress:
     finished: bool = False
     managers: tuple[str, ...] = ()
     maintenance: bool = False
+    unmanaged: int = 0
 
 
 def read(place: NodePaths) -> Progress | None:
@@ -46,5 +48,8 @@ def read(place: NodePaths) -> Progress | None:
 
 def write(place: NodePaths, progress: Progress) -> None:
     """Store the record durably. Raises OSError."""
+    fields = asdict(progress)
+    if progress.finished or not progress.unmanaged:  # version 0.3.0 refuses this field
+        del fields["unmanaged"]
     with place.owner_rights():
-        spare_files.write_both(place.state / NAME, json.dumps(asdict(progress)).encode())
+        spare_files.write_both(place.state / NAME, json.dumps(fields).encode())

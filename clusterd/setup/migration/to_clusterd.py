@@ -2,35 +2,61 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
-import shutil
+import socket
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
+from cfs.limits import Limits
 from cfs.tree.entries import StateImage
-from cfs.tree.tree import Tree
 from clusterd import __version__
 from clusterd.client import Client, Conflict, Failed, NoQuorum
 from clusterd.config import authkey
-from clusterd.config.version import with_version
 from clusterd.setup import audit, certificate_renewal, create
 from clusterd.setup.backup import new_host
-from clusterd.setup.migration import old_config, pacemaker, pmxcfs_database, programs
-from clusterd.setup.migration.host_steps import HostChangeover, check_programs
+from clusterd.setup.migration import host_checks, old_config, old_device, pmxcfs_database, programs
+from clusterd.setup.migration.findings import Findings
+from clusterd.setup.migration.host_steps import HostChangeover
 from clusterd.setup.migration.pmxcfs_database import Version
 from clusterd.setup.migration.programs import COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS
 from clusterd.setup.processes import replaced_units, service
 from clusterd.state import old_cluster
+from clusterd.state.node_paths import NodePaths
 from transport.ids import NodeId
-from transport.io.files import write_durably
 
 LEAST_DISK = 256 << 20
 """Free bytes that clusterd needs for its files, in addition to three times the size of pmxcfs's database."""
+
+
+def check_host(place: NodePaths, findings: Findings) -> None:
+    """Try what an import needs on this host, whatever the configuration is. This includes writing the store."""
+    if (programs.is_running(PACEMAKER) or programs.is_running(PMXCFS)) and not replaced_units.is_wanted():
+        text = f"{replaced_units.PROGRAM}, which Pacemaker and Proxmox VE need, is not installed on this host"
+        findings.refuse(Conflict(text, f"run apt install {replaced_units.PROGRAM}"))
+    host_checks.check_own_units(findings)
+    for obstacle in service.find_obstacles(place):
+        findings.warn(obstacle)
+    if reason := old_cluster.check_movable(place):
+        findings.refuse(Conflict(reason))
+    for directory in (old_config.CONFIG.parent, place.config.parent, Path(place.socket).parent):
+        host_checks.try_directory(findings, directory)
+    database = pmxcfs_database.PATH
+    size = database.stat().st_size if database.exists() else 0
+    has_room = host_checks.try_directory(findings, place.state, LEAST_DISK + 3 * size)
+    if database.exists():
+        with findings.attempt():
+            image = _read_files(b"", findings)
+            if has_room:
+                with host_checks.scratch_directory(place.state) as scratch:
+                    new_host.write_store(replace(place, state=scratch), image, 1)
 
 
 class ToClusterd(HostChangeover):
     """The steps of an import."""
 
     target = "clusterd"
+    _identity = b""  # this node's private key
 
     def has_files(self) -> bool:
         if service.running_pid(self.place) is None:
@@ -40,79 +66,74 @@ class ToClusterd(HostChangeover):
             return client.status()["store"]["revision"] > 0
 
     def describe(self) -> None:
-        place = self.place
-        with place.owner_rights():
-            if not place.identity.exists():
-                place.write(place.identity, os.urandom(authkey.IDENTITY))
-            identity = authkey.public_half(authkey.read_identity(place.identity)).hex()
+        self._identity = self._identity or self._read_identity() or os.urandom(authkey.IDENTITY)
         self.lockstep.add_facts(
-            identity=identity,
-            version=__version__,
-            config=hashlib.sha256(with_version(self._read_old_config(), 0)).hexdigest(),
+            identity=authkey.public_half(self._identity).hex(),
+            host=socket.gethostname(),
             tree=pmxcfs_database.read_version(pmxcfs_database.PATH),
         )
+        super().describe()
 
-    def _read_old_config(self) -> bytes:
-        """Return corosync's configuration. clusterd-compat overwrites its file as soon as clusterd runs."""
-        if self.is_cleared():
-            return old_config.ORIGINAL.read_bytes()
-        current = create.cluster_config(self.place)
-        if current is None:
-            return old_config.CONFIG.read_bytes()
-        return old_config.convert_back(current.text, old_config.ORIGINAL.read_bytes())  # as `stop_clusterd` will
+    def _read_identity(self) -> bytes | None:
+        with self.place.owner_rights():
+            try:
+                return authkey.read_identity(self.place.identity) if self.place.identity.exists() else None
+            except authkey.KeyFileError as error:
+                raise Failed(str(error), "fix the file or move it away") from None
 
-    def check(self) -> None:
+    def commit_facts(self) -> None:
+        if self._read_identity() is None:
+            self.place.write(self.place.identity, self._identity)
+
+    def check(self, findings: Findings) -> None:
+        super().check(findings)
         if not self.interrupted:
-            self._check_old_cluster()
-        check_programs()
-        if programs.is_running(PACEMAKER) and (version := pacemaker.read_version()) < pacemaker.OLDEST:
-            raise Conflict(f"Pacemaker {version[0]}.{version[1]} is too old", "update it first")
-        if (programs.is_running(PACEMAKER) or programs.is_running(PMXCFS)) and not replaced_units.is_wanted():
-            text = f"{replaced_units.PROGRAM}, which Pacemaker and Proxmox VE need, is not installed on this host"
-            raise Conflict(text, f"run apt install {replaced_units.PROGRAM}")
-        database = pmxcfs_database.PATH
-        size = database.stat().st_size if database.exists() else 0
-        free = shutil.disk_usage(self.place.state.parent).free
-        if free < LEAST_DISK + 3 * size:
-            needed = (LEAST_DISK + 3 * size) >> 20
-            raise Failed(f"{self.place.state.parent} has {free >> 20} MiB of free space, but {needed} MiB are needed")
+            with findings.attempt():
+                self._check_old_cluster()
+        old_device.try_arbiter(self.place, self.config, findings)
 
     def _check_old_cluster(self) -> None:
         if not programs.is_running(COROSYNC):
             raise Conflict("corosync is not running on this host", "start it first")
-        quorate, members = old_config.read_members()
+        quorate, members = old_config.read_members(self.config)
         nodes = self.config.transport.nodes
         if missing := [nodes[node].name for node in sorted(nodes.keys() - members)]:
             raise NoQuorum(f"not online: {', '.join(missing)}", "all nodes must take part; start them first")
         if not quorate:
             raise NoQuorum("the cluster is not quorate", "run corosync-quorumtool -s")
 
-    def compare(self) -> None:
-        for node, report in sorted(self.lockstep.reports.items()):
-            name = self.config.name_of(node)
-            if report.facts["version"] != __version__:
-                text = f"{name} has clusterd {report.facts['version']}, this host has {__version__}"
-                raise Conflict(text, "nothing was changed; install the same version on all nodes")
-            if report.facts["config"] != self.lockstep.facts["config"]:
-                text = f"{old_config.CONFIG} differs between {name} and this host"
-                raise Conflict(text, "nothing was changed; copy the file from one node to the others")
-        super().compare()
+    def find_differences(self, findings: Findings) -> None:
+        for node, version in sorted(self._collect("version").items()):
+            if version != __version__:
+                text = f"{self.config.name_of(node)} has clusterd {version}, this host has {__version__}"
+                findings.refuse(Conflict(text, "install the same version on all nodes"))
+        if others := self.find_other_configs():
+            text = f"{old_config.CONFIG} differs between this host and {others}"
+            findings.refuse(Conflict(text, "copy the file from one node to the others"))
+        if not findings.problems:  # nodes without a name get that of their host, which two of them may share
+            old_config.try_conversion(self.read_old_config(), self._collect("host"), named := Findings())
+            for problem in named.problems:
+                findings.refuse(Conflict(problem.message, problem.hint), problem.file, problem.line)
+
+    def _collect(self, fact: str) -> dict[NodeId, Any]:
+        """Return one fact of each node that has reported it."""
+        facts = {node: one.facts for node, one in self.lockstep.reports.items()} | {self.config.me: self.lockstep.facts}
+        return {node: found[fact] for node, found in facts.items() if found.get(fact) is not None}
 
     def prepare(self) -> None:
-        place = self.place
-        identities = {node: report.facts["identity"] for node, report in self.lockstep.reports.items()}
-        identities[self.config.me] = self.lockstep.facts["identity"]
-        original = old_config.CONFIG.read_bytes()
-        text = old_config.convert(original, identities)
+        place, original = self.place, old_config.CONFIG.read_bytes()
+        text = old_config.convert(original, self._collect("identity"), self._collect("host"))
         if kept := old_cluster.quarantine_store(place, "before this host's cluster was imported"):
             self.report(f"old files quarantined; to list them, run clusterctl fs discarded {kept}")
         if self.provides_files():
-            image = _read_files(text)
+            image = _read_files(text, findings := Findings())
+            if findings.problems:  # a program has written the file after the check
+                raise Failed(findings.problems[0].message, "go back, and then " + findings.problems[0].hint)
             with place.owner_rights():
                 new_host.write_store(place, image, self.config.me)
             self.report(f"imported {len(image.entries)} files and directories of pmxcfs")
-        write_durably(old_config.ORIGINAL, original, 0o644)
-        place.write(place.authkey, authkey.read_authkey(old_config.AUTHKEY))
+        old_config.keep_original()
+        place.write(place.authkey, old_config.read_key(old_config.CONFIG))
         place.write(place.config, text, 0o640)
         self.report(f"wrote {place.config} and the keys")
 
@@ -120,9 +141,7 @@ class ToClusterd(HostChangeover):
         """Return True if this node has the newest files of pmxcfs. clusterd sends them to the other nodes."""
         if self.is_late:
             return False
-        trees = {node: report.facts["tree"] for node, report in self.lockstep.reports.items()}
-        trees[self.config.me] = self.lockstep.facts["tree"]
-        found: dict[NodeId, Version] = {node: Version(*tree) for node, tree in trees.items() if tree is not None}
+        found = {node: Version(*tree) for node, tree in self._collect("tree").items()}
         return bool(found) and self.config.me == max(found, key=lambda node: (found[node], -node))
 
     def start_stack(self) -> None:
@@ -141,13 +160,16 @@ class ToClusterd(HostChangeover):
         return missing or ([self.config.me] if quorate else [])
 
     def start_managers(self) -> None:
+        if self.config.device is not None and not self._new.finished:
+            with Client(self.place.socket, name="clusterctl") as client:
+                self.report.warn(old_device.carry_over(client, self.config, self.report))
         if LOCAL_MANAGER.unit in self.managers:  # it reads the files in /etc/pve
             service.wait_for_companions(self.place)
         super().start_managers()
 
     def finish(self) -> None:
-        name = self.config.name_of(self.config.me)
         with Client(self.place.socket, name="clusterctl") as client:
+            name = client.status()["node"]["name"]
             create.make_node_directories(client, name)
             for reason in certificate_renewal.renew_certificates(client):
                 self.report(f"created {reason}")
@@ -157,15 +179,15 @@ class ToClusterd(HostChangeover):
         super().finish()
 
 
-def _read_files(config: bytes) -> StateImage:
+def _read_files(config: bytes, findings: Findings) -> StateImage:
     """Return the state of a store with the files of pmxcfs and the new configuration. Raises Failed."""
-    path = pmxcfs_database.PATH
-    version = pmxcfs_database.read_version(path)
+    path, limits = pmxcfs_database.PATH, Limits()
+    found, version = pmxcfs_database.read_entries(path, findings), pmxcfs_database.read_version(path)
     assert version is not None
-    revision = version.version + 1
-    entries = pmxcfs_database.replace_config(pmxcfs_database.read_entries(path), revision, config)
-    try:
-        Tree(revision, entries.values())
-    except ValueError as error:
-        raise Failed(f"the files of pmxcfs cannot be imported: {error}") from None
-    return StateImage(1, revision, entries=entries)
+    revision = max([version.version, *(entry.revision for entry in found)]) + 1
+    size = sum(len(entry.data) for entry in found)
+    if len(found) >= limits.entries or size + len(config) > limits.total_bytes:
+        text = f"/etc/pve has {len(found)} entries with {size >> 20} MiB"
+        text += f", but clusterd allows {limits.entries} with {limits.total_bytes >> 20} MiB"
+        findings.refuse(Failed(text, "delete files that are no longer needed"))
+    return StateImage(1, revision, entries=pmxcfs_database.replace_config(found, revision, config))

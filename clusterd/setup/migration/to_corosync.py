@@ -2,38 +2,129 @@
 
 from __future__ import annotations
 
-import shutil
+import sqlite3
 
-from clusterd.client import Conflict
-from clusterd.setup.migration import old_config, pmxcfs_database, programs
-from clusterd.setup.migration.host_steps import HostChangeover, check_programs
-from clusterd.setup.migration.programs import COROSYNC, PMXCFS
+from cfs.io.database import DatabaseDamaged
+from clusterd.client import Client, Conflict, Failed
+from clusterd.config import amend, device_section
+from clusterd.config.draft import ConfigDraft
+from clusterd.setup import create
+from clusterd.setup.migration import host_checks, old_config, old_device, pmxcfs_database, programs
+from clusterd.setup.migration.findings import Findings
+from clusterd.setup.migration.host_steps import HostChangeover
+from clusterd.setup.migration.programs import COROSYNC, PMXCFS, QDEVICE
+from clusterd.setup.processes import service
+from clusterd.state import old_cluster
+from clusterd.state.node_paths import NodePaths
 from transport.ids import NodeId
+
+_ROW = 512
+"""Bytes in pmxcfs's database for an entry without its content, at most."""
+
+
+def check_host(place: NodePaths, findings: Findings) -> None:
+    """Try what the way back needs on this host, whatever the configuration is."""
+    database = pmxcfs_database.PATH
+    for program in (COROSYNC, PMXCFS) if database.exists() else (COROSYNC,):
+        if not programs.is_installed(program):
+            findings.refuse(Conflict(f"{program.process} is not installed on this host", f"install {program.unit}"))
+    for directory in (old_config.CONFIG.parent, place.config.parent, place.state):
+        host_checks.try_directory(findings, directory)
+    if create.cluster_config(place) is None:  # the files have been given to pmxcfs
+        return
+    with findings.attempt():
+        pmxcfs_database.read_version(database)
+    with findings.attempt():
+        sizes = _read_sizes(place)
+        if database.exists():
+            pmxcfs_database.check_fit(sizes, findings)
+            host_checks.try_directory(findings, database.parent, 2 * sum(sizes.values()) + _ROW * len(sizes))
+
+
+def _read_sizes(place: NodePaths) -> dict[str, int]:
+    """Return path -> bytes for all entries in clusterd's tree. Raises Failed if this node cannot provide them."""
+    hint = "run clusterctl start, then follow clusterctl status"
+    if service.running_pid(place) is not None:
+        with Client(place.socket, name="clusterctl") as client:
+            if (state := client.status()["store"]["state"]) in ("damaged", "disk_error"):
+                raise Failed(f"this node's store cannot be read: its state is {state}", "follow clusterctl status")
+            return {entry["path"]: entry["size"] for entry in client.ls(recursive=True)["entries"]}
+    try:
+        tree = old_cluster.read_state(place)
+    except (DatabaseDamaged, sqlite3.Error, ValueError) as error:
+        raise Failed(f"this node's store cannot be read: {error}", hint) from None
+    return {entry.path: len(entry.data) for entry in tree.ls(recursive=True)} if tree else {}
 
 
 class ToCorosync(HostChangeover):
     """The steps that undo an import."""
 
     target = "corosync"
+    _device_started = False
 
     def has_files(self) -> bool:
         return pmxcfs_database.PATH.exists()
 
-    def describe(self) -> None:
-        """Do nothing: all files are already on this host."""
+    def check(self, findings: Findings) -> None:
+        super().check(findings)
+        text = self.read_old_config()
+        if programs.is_installed(COROSYNC):
+            with findings.attempt():
+                old_config.try_with_corosync(text)
+        with findings.attempt():
+            old_config.check_logfile(text)
+        self._check_quorum(findings)
+        if create.cluster_config(self.place) is None:
+            return
+        original = old_config.ORIGINAL.read_bytes()
+        self._check_added_nodes(original, findings)
+        if text != original:
+            findings.warn(
+                f"{old_config.CONFIG} gets the changes since the import; {old_config.ORIGINAL} has the old text"
+            )
+        for name in old_config.list_new_commands(self.config.text, original):
+            findings.warn(f"the heuristic {name} is omitted, because corosync-qdevice would run it as root")
+        if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.place) is not None:
+            with findings.attempt(), Client(self.place.socket, name="clusterctl") as client:
+                old_device.check_way_back(client, self.config)
 
-    def check(self) -> None:
-        if shutil.which("corosync") is None:
-            name = self.config.name_of(self.config.me)
-            raise Conflict("corosync is not installed on this host", f"install it, or run clusterctl delnode {name}")
-        check_programs()
+    def _check_added_nodes(self, original: bytes, findings: Findings) -> None:
+        """Refuse nodes that have joined since the import. They have neither corosync's key nor its configuration."""
+        names = {node: self.config.name_of(node) for node in self.config.transport.nodes}
+        imported = ConfigDraft(old_config.convert(original, {}, names)).sections("nodelist", "node")
+        ids = {amend.last_value(one, "nodeid") for one in imported}
+        for node in sorted(self.expected):
+            if str(node) not in ids:
+                name = names[node]
+                findings.refuse(Conflict(f"{name} has joined since the import", f"run clusterctl leave on {name}"))
+
+    def _check_quorum(self, findings: Findings) -> None:
+        """Warn if corosync will wait for the nodes that are switched off."""
+        options = self.config.quorum
+        votes = sum(options.votes[node] for node in self.expected)
+        absent = [self.config.name_of(node) for node in sorted(options.votes.keys() - self.expected)]
+        if absent and (options.waits_for_all or 2 * (votes + options.votes_of_device) <= options.configured_expected):
+            text = f"corosync will not be quorate without {', '.join(absent)}, and this command will wait for that"
+            findings.warn(text, f"when it does, run corosync-quorumtool -e {votes} in another terminal")
+
+    def find_differences(self, findings: Findings) -> None:
+        """Refuse different configurations while clusterd can still make them equal, and warn about them later."""
+        if not (others := self.find_other_configs()):
+            return
+        text = f"the configuration differs between this host and {others}"
+        facts = [self.lockstep.facts, *(report.facts for report in self.lockstep.reports.values())]
+        if any(one.get("begun") for one in facts):
+            hint = f"if corosync does not start, copy the newest {old_config.CONFIG} to all nodes, and run this again"
+            findings.warn(text, hint)
+        else:
+            findings.refuse(Conflict(text, "run clusterctl start on all nodes, and wait until they are online"))
 
     def prepare(self) -> None:
         """Do nothing, because the files are complete."""
 
     def start_stack(self) -> None:
         self.free_ports()
-        programs.allow_start(COROSYNC, PMXCFS)
+        programs.allow_start(COROSYNC, PMXCFS, QDEVICE)
         if pmxcfs_database.PATH.exists():
             programs.start(PMXCFS)
         if not programs.is_running(COROSYNC):
@@ -41,8 +132,19 @@ class ToCorosync(HostChangeover):
             self.report("started corosync")
 
     def find_missing(self, quorate: bool) -> list[NodeId]:
-        is_quorate, members = old_config.read_members()
+        is_quorate, members = old_config.read_members(self.config)
+        if members and not self._device_started and self._needs_device():  # quorum may depend on its vote
+            old_device.start_again()
+            self._device_started = True
         if quorate and is_quorate:
             self.report_quorum()
             return []
         return sorted(self.expected - members - {self.config.me}) or ([self.config.me] if quorate else [])
+
+    def _needs_device(self) -> bool:
+        return not self._new.finished and bool(device_section.arbiter_keys(ConfigDraft(old_config.CONFIG.read_bytes())))
+
+    def finish(self) -> None:
+        if self._needs_device():
+            self.report.warn(old_device.confirm_vote(self.report))
+        super().finish()

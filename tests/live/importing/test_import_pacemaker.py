@@ -10,6 +10,7 @@ from tests.harness import corosync_peers, pacemaker
 from tests.harness.hosts import hosts
 from tests.harness.waiting import wait_until
 from tests.live.importing.test_import import run_everywhere, start_corosync
+from tests.live.importing.test_import_conversions import UDPU, start_with
 
 pytestmark = [
     pytest.mark.full,
@@ -39,11 +40,15 @@ esac
 """
 
 
-def test_resources_of_pacemaker_never_stop(tmp_path: Path) -> None:
-    """Nothing is restarted, moved or fenced, and Pacemaker manages the resources again in the end."""
+@pytest.mark.parametrize("renumbered", [False, True])
+def test_resources_of_pacemaker_never_stop(tmp_path: Path, renumbered: bool) -> None:
+    """Nothing is restarted, moved or fenced, and Pacemaker manages the resources again in the end.
+
+    renumbered: the nodes have neither names nor ids, so that Pacemaker meets them again under other ids.
+    """
     (tmp_path / "hosts").mkdir()
-    with hosts(tmp_path / "hosts", ["hp1", "hp2", "hp3"]) as members:
-        start_corosync(members)
+    with hosts(tmp_path / "hosts", ["hp1", "hp2", "hp3"][: 3 - renumbered]) as members:
+        start_with(members, UDPU) if renumbered else start_corosync(members)
         cluster = pacemaker.Pacemaker(tmp_path, members)
         for host in members:
             host.run("sh", "-c", "cat > /etc/init.d/service; chmod +x /etc/init.d/service", stdin=RESOURCE)

@@ -11,7 +11,7 @@ from clusterd.setup.migration.lockstep import RUN, Lockstep, Report, Stage
 from clusterd.setup.migration.old_config import convert
 from clusterd.setup.migration.to_clusterd import ToClusterd
 from clusterd.state.node_paths import NodePaths
-from tests.clusterd.setup.migration.test_old_config import KEYS, OLD
+from tests.clusterd.setup.migration.old_host import KEYS, OLD, Steps
 
 Tree = tuple[int, int] | None
 
@@ -19,8 +19,8 @@ Tree = tuple[int, int] | None
 def provides_files(place: Path, me: int, trees: dict[int, Tree], serving: int = 0) -> bool:
     """Return True if this node would provide the files. serving: a node on which clusterd already has them."""
     lockstep = Lockstep(me, trees.keys() - {me}, bytes(128), "clusterd", "0" * RUN)
-    config = load_config(convert(OLD, KEYS), NodeSelector(id=me))
-    node = ToClusterd(NodePaths(place / "corosync.conf", place), lockstep, config, [], (), lambda step: None)
+    config = load_config(convert(OLD, KEYS, {}), NodeSelector(id=me))
+    node = ToClusterd(NodePaths(place / "corosync.conf", place), lockstep, config, {}, (), Steps())
     lockstep.add_facts(tree=trees[me])
     lockstep.reports = {
         other: Report("1" * RUN, 1, "clusterd", Stage.STOPPED, {"tree": tree, "serves": other == serving})

@@ -9,8 +9,8 @@ import pytest
 
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry
-from clusterd.client import Failed
 from clusterd.setup.migration import pmxcfs_database as pmxcfs
+from clusterd.setup.migration.findings import Findings
 
 SECOND = 10**9
 
@@ -21,6 +21,12 @@ def entry(path: str, data: bytes | None, created: int, revision: int = 0) -> Ent
     return make_entry(path, kind, data or b"", revision=made, created=created, mtime=7 * SECOND, writer=11)
 
 
+def read_entries(path: Path) -> list[Entry]:
+    found = pmxcfs.read_entries(path, findings := Findings())
+    assert not findings.problems
+    return found
+
+
 ENTRIES = [entry("priv", None, 2), entry("priv/key", b"\0secret\xff", 3, revision=9), entry("empty", b"", 5)]
 
 
@@ -28,7 +34,7 @@ def test_entries_come_back_unchanged(tmp_path: Path) -> None:
     """Even the inode numbers stay, by which pmxcfs compares the files of its nodes."""
     path = tmp_path / "config.db"
     pmxcfs.write_entries(path, 9, ENTRIES)
-    assert pmxcfs.read_entries(path) == ENTRIES
+    assert read_entries(path) == ENTRIES
     assert path.stat().st_mode & 0o777 == 0o600
 
 
@@ -46,7 +52,7 @@ def test_entries_of_one_transaction_get_numbers_of_their_own(tmp_path: Path) -> 
     """clusterd can create several entries in one revision; pmxcfs needs unique numbers."""
     path = tmp_path / "config.db"
     pmxcfs.write_entries(path, 4, [entry("a", None, 4), entry("a/b", None, 4), entry("a/b/c", b"1", 4)])
-    found = pmxcfs.read_entries(path)
+    found = read_entries(path)
     assert [(one.path, one.created) for one in found] == [("a", 4), ("a/b", 5), ("a/b/c", 6)]
     assert pmxcfs.read_version(path) == (7, 7)
 
@@ -64,8 +70,8 @@ def test_a_log_of_the_old_database_is_not_applied_to_the_new_one(tmp_path: Path)
     for name, data in copies.items():
         (tmp_path / name).write_bytes(data)
     pmxcfs.write_entries(path, 10, ENTRIES)
-    assert pmxcfs.read_entries(path) == ENTRIES
-    assert "renamed" in {one.path for one in pmxcfs.read_entries(tmp_path / "config.db.before-import")}
+    assert read_entries(path) == ENTRIES
+    assert "renamed" in {one.path for one in read_entries(tmp_path / "config.db.before-import")}
 
 
 def test_the_configuration_is_added_if_it_is_missing() -> None:
@@ -75,13 +81,27 @@ def test_the_configuration_is_added_if_it_is_missing() -> None:
     assert len(found) == 4
 
 
-@pytest.mark.parametrize("parent", [77, 5])
-def test_a_damaged_database_is_refused(tmp_path: Path, parent: int) -> None:
-    """A directory is missing, or an entry is its own directory."""
+@pytest.mark.parametrize(
+    "change, problem",
+    [
+        ("parent = 77", "inode 5 has no directory"),
+        ("parent = 5", "inode 5 has no directory"),
+        ("parent = 3", "inode 5 has no directory"),  # a file
+        ("name = 'priv'", "inode 5 is a second priv"),
+        ("name = 'a/b'", "inode 5 is damaged"),
+        ("type = 1", "inode 5 is damaged"),
+        ("data = 7", "inode 5 is damaged"),
+        ("name = CAST(x'e4' AS TEXT)", "/etc/pve/\\xe4 has a name that is not UTF-8"),
+        ("name = '..'", "invalid or too long name"),
+        ("name = 'nodes'", "must be a directory"),
+        ("data = zeroblob(1048577)", "is larger than"),
+    ],
+)
+def test_a_row_that_cannot_be_stored_is_named(tmp_path: Path, change: str, problem: str) -> None:
     path = tmp_path / "config.db"
     pmxcfs.write_entries(path, 9, ENTRIES)
     with sqlite3.connect(path) as database:
-        database.execute("UPDATE tree SET parent = ? WHERE inode = 5", (parent,))
+        database.execute(f"UPDATE tree SET {change} WHERE inode = 5")
     database.close()
-    with pytest.raises(Failed, match="has no directory"):
-        pmxcfs.read_entries(path)
+    assert pmxcfs.read_entries(path, findings := Findings()) == ENTRIES[:2]
+    assert [problem in found.message for found in findings.problems] == [True]

@@ -14,7 +14,7 @@ from clusterd.setup.migration import old_config
 from clusterd.setup.migration.lockstep import RUN, Lockstep
 from clusterd.setup.migration.to_clusterd import ToClusterd
 from clusterd.state.node_paths import NodePaths
-from tests.clusterd.setup.migration.test_old_config import KEYS, OLD
+from tests.clusterd.setup.migration.old_host import KEYS, OLD, Steps
 
 
 @pytest.mark.parametrize("changed", [False, True])
@@ -22,7 +22,7 @@ def test_nodes_agree_on_the_configuration_whether_they_have_stopped_clusterd_or_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, changed: bool
 ) -> None:
     """A node that still runs clusterd has a copy of its configuration in place of corosync's file."""
-    text = old_config.convert(OLD, KEYS)
+    text = old_config.convert(OLD, KEYS, {})
     if changed:
         text = amend.next_version(text, lambda draft: amend.set_totem(draft, "token", "3000"))
     config = load_config(text, NodeSelector(id=1))
@@ -32,7 +32,7 @@ def test_nodes_agree_on_the_configuration_whether_they_have_stopped_clusterd_or_
 
     def report() -> object:
         lockstep = Lockstep(1, {2}, bytes(128), "clusterd", "0" * RUN)
-        ToClusterd(NodePaths(tmp_path / "corosync.conf", tmp_path), lockstep, config, [], (), print).describe()
+        ToClusterd(NodePaths(tmp_path / "corosync.conf", tmp_path), lockstep, config, {}, (), Steps()).describe()
         return lockstep.facts["config"]
 
     old_config.write(old_config.convert_back(text, OLD))
