@@ -99,6 +99,8 @@ class ArbiterServer:
             if connection.provisional or not self.registry.accepts(cluster, connection.key):
                 connection.abort()
         self.core.forget(cluster + _PROVISIONAL)
+        if cluster not in self.registry.clusters:
+            self.core.restart(cluster, clock())
 
     def _on_confirmed(self, cluster: str, key: str) -> None:
         """Let the connections with a key that was provisional continue as those of the cluster."""

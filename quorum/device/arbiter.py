@@ -94,6 +94,10 @@ class Arbiter:
         self._clusters.rename(alias, cluster, now)
         self._find_next_deadline()
 
+    def restart(self, cluster: str, now: float) -> None:
+        """Prepare for another cluster with this name, whose nodes would otherwise prolong the last vote forever."""
+        self._clusters.restart(cluster, now)
+
     def forget(self, cluster: str) -> None:
         """Drop the record of a cluster whose connections are being closed for good."""
         self._clusters.forget(cluster)

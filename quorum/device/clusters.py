@@ -89,6 +89,12 @@ class Clusters:
     def forget(self, name: str) -> None:
         self._witnessed.pop(name, None)
 
+    def restart(self, name: str, now: float) -> None:
+        """Keep only a cluster's record, and wait for its last vote to end, as after a restart."""
+        if (old := self._witnessed.get(name)) is not None:
+            log = RateLimitedLog(self._log)
+            self._witnessed[name] = WitnessedVotes(Cluster(name, self._events), old.file, now, log)
+
     def rename(self, alias: str, name: str, now: float) -> None:
         """Let the cluster `alias` replace the cluster `name`. It keeps its votes, and begins without a record."""
         rule, witnessed = self._rules.pop(alias, None), self._witnessed.pop(alias, None)

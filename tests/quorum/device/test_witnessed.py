@@ -48,6 +48,19 @@ def test_a_data_majority_gets_the_vote_at_once() -> None:
     assert nodes[1].join(8, {1: (0, 4), 2: (0, 4)}).vote == ACK
 
 
+def test_a_new_cluster_gets_the_vote_of_a_forgotten_one() -> None:
+    """Its node has an id that had the vote, and a lower ring number."""
+    desk = Desk()
+    for node in nodes_of(desk=desk).values():
+        node.leave()
+    desk.arbiter.restart("test", desk.now)
+    new = WitnessedNode(desk, 1)
+    new.config(1)
+    new.membership(2, 1, stores=replace(stores_of(2, {1: (0, 2)}, 1), origin=RingId(1, 1, 99)))
+    desk.pass_time(10.0, new)
+    assert new.vote == ACK
+
+
 def test_the_vote_for_a_ring_is_logged_once() -> None:
     """Not again for each member, nor when the record changes."""
     log = Lines()
