@@ -22,6 +22,7 @@ LEFT_OUT = (
     "quorum/io/*.py",  # shells wait for the system, not for Python
     "cfs/io/*.py",
     "transport/io/alarm.py",  # ctypes
+    "transport/io/failures.py",
     "transport/io/files.py",
     "transport/io/fork.py",
     "transport/io/sockopts.py",

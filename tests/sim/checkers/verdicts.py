@@ -297,7 +297,7 @@ class Follower:
             self._device, self._device_due = inf, False
         if configured is not None:
             self._multicasts.append(Configured(*configured))
-        if late and self._run.by_list and not self._syncing:
+        if late and self._run.by_list and self.model.members and not self._syncing:  # otherwise no verdict follows
             self._check_threshold(options)
 
     def _check_threshold(self, options: QuorumOptions) -> None:
