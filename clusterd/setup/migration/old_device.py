@@ -110,7 +110,7 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
 
 def check_way_back(client: Client, config: ClusterConfig) -> None:
     """Raise Conflict if clusterd has a certificate for its arbiter that corosync-qdevice lacks."""
-    present, _ = quorum_device.read_credentials(client)
+    present = quorum_device.read_credentials(client)[0] if client.status()["store"]["revision"] else None
     if present is None or config.device is None:
         return
     try:

@@ -46,8 +46,11 @@ def _read_sizes(place: NodePaths) -> dict[str, int]:
     hint = "run clusterctl start, then follow clusterctl status"
     if service.running_pid(place) is not None:
         with Client(place.socket, name="clusterctl") as client:
-            if (state := client.status()["store"]["state"]) in ("damaged", "disk_error"):
+            store = client.status()["store"]
+            if (state := store["state"]) in ("damaged", "disk_error"):
                 raise Failed(f"this node's store cannot be read: its state is {state}", "follow clusterctl status")
+            if not store["revision"]:  # the import was interrupted before all nodes had started, so there is no tree
+                return {}
             return {entry["path"]: entry["size"] for entry in client.ls(recursive=True)["entries"]}
     try:
         tree = old_cluster.read_state(place)
