@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from clusterd.client import Client, ClientError, Conflict, Failed
+from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum
 from clusterd.config.schema import ClusterConfig
 from clusterd.setup import arbiter_enrollment, corosync_certificates, quorum_device
 from clusterd.setup.migration import programs
@@ -110,7 +110,10 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
 
 def check_way_back(client: Client, config: ClusterConfig) -> None:
     """Raise Conflict if clusterd has a certificate for its arbiter that corosync-qdevice lacks."""
-    present = quorum_device.read_credentials(client)[0] if client.status()["store"]["revision"] else None
+    try:
+        present, _ = quorum_device.read_credentials(client)
+    except (Failed, NoQuorum):  # the tree is not readable without other nodes; `confirm_vote` reports a lost vote
+        return
     if present is None or config.device is None:
         return
     try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 
 from cfs.io.database import DatabaseDamaged
-from clusterd.client import Client, Conflict, Failed
+from clusterd.client import Client, Conflict, Failed, NoQuorum
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.setup import create
@@ -35,13 +35,13 @@ def check_host(place: NodePaths, findings: Findings) -> None:
     with findings.attempt():
         pmxcfs_database.read_version(database)
     with findings.attempt():
-        sizes = _read_sizes(place)
+        sizes = _read_sizes(place, findings)
         if database.exists():
             pmxcfs_database.check_fit(sizes, findings)
             host_checks.try_directory(findings, database.parent, 2 * sum(sizes.values()) + _ROW * len(sizes))
 
 
-def _read_sizes(place: NodePaths) -> dict[str, int]:
+def _read_sizes(place: NodePaths, findings: Findings) -> dict[str, int]:
     """Return path -> bytes for all entries in clusterd's tree. Raises Failed if this node cannot provide them."""
     hint = "run clusterctl start, then follow clusterctl status"
     if service.running_pid(place) is not None:
@@ -49,9 +49,12 @@ def _read_sizes(place: NodePaths) -> dict[str, int]:
             store = client.status()["store"]
             if (state := store["state"]) in ("damaged", "disk_error"):
                 raise Failed(f"this node's store cannot be read: its state is {state}", "follow clusterctl status")
-            if not store["revision"]:  # the import was interrupted before all nodes had started, so there is no tree
+            try:
+                return {entry["path"]: entry["size"] for entry in client.ls(recursive=True)["entries"]}
+            except (Failed, NoQuorum) as error:  # until other nodes return, which they may never do
+                if store["revision"]:
+                    findings.warn(f"the size of each file is not checked: {error.message}")
                 return {}
-            return {entry["path"]: entry["size"] for entry in client.ls(recursive=True)["entries"]}
     try:
         tree = old_cluster.read_state(place)
     except (DatabaseDamaged, sqlite3.Error, ValueError) as error:

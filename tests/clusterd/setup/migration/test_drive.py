@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import socket
 import sqlite3
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -15,10 +17,19 @@ from cfs.tree.digest import make_entry
 from cfs.tree.entries import FILE, StateImage
 from clusterd.cli.cluster import migration
 from clusterd.cli.main import main
-from clusterd.client import ClientError, Conflict
+from clusterd.client import ClientError, Conflict, Failed
 from clusterd.host import resolver
 from clusterd.setup.backup import new_host
-from clusterd.setup.migration import channel, drive, old_config, pacemaker, pmxcfs_database, programs, progress
+from clusterd.setup.migration import (
+    channel,
+    drive,
+    old_config,
+    pacemaker,
+    pmxcfs_database,
+    programs,
+    progress,
+    to_corosync,
+)
 from clusterd.setup.migration.findings import Findings
 from clusterd.setup.migration.host_steps import HostChangeover
 from clusterd.setup.migration.lockstep import Report, Stack, Stage
@@ -272,3 +283,16 @@ def test_a_dry_run_does_not_continue_an_interrupted_import(host: OldHost, monkey
     monkeypatch.setattr(migration, "checked_paths", lambda context: host.place)
     monkeypatch.setattr(drive, "run", lambda *arguments: pytest.fail("it continued"))
     assert main(["import", "--dry-run"]) == 0
+
+
+@pytest.mark.parametrize("revision", [0, 5])
+def test_the_way_back_needs_no_readable_tree(host: OldHost, monkeypatch: pytest.MonkeyPatch, revision: int) -> None:
+    """Before its first store and after a restart, a node refuses reads until the others return."""
+    pretend_import(host)
+    client = MagicMock()
+    client.status.return_value = {"store": {"state": "syncing", "revision": revision}}
+    client.ls.side_effect = Failed("this node has no store yet")
+    monkeypatch.setattr(service, "running_pid", lambda place: 0)
+    monkeypatch.setattr(to_corosync, "Client", lambda *words, **options: contextlib.nullcontext(client))
+    to_corosync.check_host(host.place, findings := Findings())
+    assert (findings.problems, len(findings.warnings)) == ([], bool(revision))
