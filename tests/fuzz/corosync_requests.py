@@ -65,6 +65,7 @@ def _create_services() -> CompatServices:
     driven.backend.admin = cast(Any, SimpleNamespace(stop_node=lambda *_: None, cancel_wait=lambda: None, **changes))
     driven.backend.views = views_of(memory, node)
     programs = CompatServices(node, driven.backend, SilentLog())
+    programs.change_votes = _refuse
     for event in events:
         programs.on_event(event)
     programs.create("corosync")

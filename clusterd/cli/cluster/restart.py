@@ -80,7 +80,7 @@ def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> N
                 text = f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}"
                 raise Timeout(
                     f"{text}; nothing was changed",
-                    "repair what clusterctl status reports, or accept that: clusterctl stop, then clusterctl start",
+                    "see `clusterctl status`; to restart anyway, run `clusterctl stop` and `clusterctl start`",
                 )
             time.sleep(_INTERVAL)
 

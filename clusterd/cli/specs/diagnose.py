@@ -9,7 +9,7 @@ COMMANDS = (
         "doctor",
         "doctor.run:run",
         "find problems on this node and suggest fixes",
-        options=(Option("deep", "also read the store back from disk, and repair it if it is damaged"),),
+        options=(Option("deep", "also read the store back from disk, and repair any damage"),),
         notes="Shows the problems of the whole cluster, as `status` does, and checks the\n"
         "daemon, configuration, network and disk of this node. It also works when the\n"
         "daemon is not running. Skipped checks are marked `-`; run the command as\n"

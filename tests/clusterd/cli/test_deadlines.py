@@ -48,7 +48,8 @@ OTHERS = """
     user add anna --password-file in; api-token list; api-token remove a; guest list; guest status 100;
     guest create; guest destroy 100 --yes; guest shutdown 100; guest stop 100; guest reset 100; guest console 100;
     guest log 100; guest migrate 100 n2; guest drain n1; guest take 100 --from n2 --yes; guest protect 100;
-    guest unprotect 100; guest replicate 100 n2; guest next-id; pvecm status; pvecm nodes; pvecm expected 2;
+    guest unprotect 100; guest replicate 100 n2; guest next-id; guest release;
+    pvecm status; pvecm nodes; pvecm expected 2;
     pvecm delnode n3; pvecm qdevice remove; pvecm qdevice setup 127.0.0.1; qm list; qm config 100; qm create 100;
     qm destroy 100; qm migrate 100 n2; qm reset 100; qm shutdown 100; qm start 100; qm status 100; qm stop 100;
     qm terminal 100"""

@@ -54,7 +54,7 @@ def restore_keyring(data: bytes) -> bytes:
         pytest.param(restore_keyring, key_files.encode_keyring(KEYRING)[1], id="file keyring"),
         pytest.param(
             lambda data: removed_nodes.decode(data).encode(),
-            RemovedNodes([RemovedNode(3, KEY, 5, 6, "n1")]).encode(),
+            RemovedNodes([RemovedNode(3, KEY, 5, 6, "n1")], forgotten=2).encode(),
             id="file removed",
         ),
         pytest.param(

@@ -70,7 +70,7 @@ async def test_a_copy_replaces_a_key_only_if_nothing_objects(
         if event == "original returns":
             assert registry.accepts("prod", "old")
         if event == "disk fails":
-            monkeypatch.setattr(state, "write_durably", lambda *_: Path("/nowhere").read_bytes())
+            monkeypatch.setattr(state.spare_files, "write_durably", lambda *_: Path("/nowhere").read_bytes())
         await registry.confirm("prod", "new")
     files.close()
     stored = EnrolledCluster.decode(files.read_clusters()["prod"])

@@ -25,21 +25,23 @@ def status_of(nodes: int, **changes: Any) -> Any:
 
 
 @pytest.mark.parametrize(
-    "nodes, survives, suggested",
+    "nodes, spare, obstacle, suggested",
     [
-        (1, {1: False}, "first"),
-        (2, {1: False, 2: False}, "second"),
-        (2, {1: True, 2: True}, ""),  # an arbiter or two_node
-        (2, {}, ""),  # unknown
-        (3, {1: False, 2: False, 3: False}, ""),
+        (1, [], "votes", "first"),
+        (2, [], "votes", "second"),
+        (2, [1, 2], "votes", ""),  # an arbiter or two_node
+        (2, [], "arbiter_disk", ""),  # another vote would not help
+        (3, [], "votes", ""),
     ],
 )
-def test_small_clusters_are_advised_to_grow(nodes: int, survives: dict[int, bool], suggested: str):
-    assert suggest_growth(status_of(nodes), survives) == suggested
+def test_small_clusters_are_advised_to_grow(nodes: int, spare: list[int], obstacle: str, suggested: str):
+    status = status_of(nodes, may_fail={"nodes": spare}, tolerance={"obstacle": obstacle})
+    status["quorum"]["members"] = list(range(1, nodes + 1))
+    assert suggest_growth(status) == suggested
 
 
 def test_a_standalone_host_is_not_advised_to_grow():
-    assert suggest_growth(status_of(1, cluster={"standalone": True}), {}) == ""
+    assert suggest_growth(status_of(1, cluster={"standalone": True})) == ""
 
 
 def test_three_ways_lead_out_of_a_loss_of_quorum(node: ServedNode):

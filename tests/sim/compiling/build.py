@@ -30,6 +30,7 @@ TAPPED = {
         "receive",
         "reconfigure",
         "on_removal",
+        "set_abstaining",
         "set_device",
         "set_expected",
         "set_votes",
