@@ -273,7 +273,9 @@ class Follower:
         master_wins: bool = False,
         valid_until: float | None = None,
         shared: bool = False,
+        external: bool = False,
     ) -> None:
+        assert not external, "the simulator has no corosync-qdevice"
         self._at(now)
         alive = alive and registered
         if ring_id == self._ring or not alive:

@@ -202,9 +202,9 @@ async def test_a_user_cannot_fill_the_log(tmp_path: Path) -> None:
     async with site(tmp_path) as running:
         for number in range(100):
             program = Credentials(pid=number, uid=1000, gid=1000)
-            running.server.report(Request(Kind.CHECK, 1, program, "cpg", f"name {number}"), "refused")
+            running.server.report(Request(Kind.CHECK, 1, program, "cpg", f"name {number}"), "refused", "no rights")
         assert len(running.log.lines) < 20
-        running.server.report(Request(Kind.CHECK, 1, Credentials(1, 0, 0), "cpg", "crmd"), "disconnected")
+        running.server.report(Request(Kind.CHECK, 1, Credentials(1, 0, 0), "cpg", "crmd"), "disconnected", "too slow")
         assert "crmd" in running.log.lines[-1]
 
 
