@@ -21,12 +21,13 @@ from clusterd.setup.https_client import connection_error, open_connection
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import Stage
-from quorum.device.wire import KINDS, Kind, Message, decode, encode
+from quorum.device.wire import KINDS, Kind, Message, Tls, decode, encode
 from transport.errors import WireError
 
 TIMEOUT = 20.0
 """Seconds to wait for each answer. The arbiter may be a small computer, which starts a process to sign."""
 COPY_TOKEN = "copy the whole token from `clusterd-qnetd invite`, which runs on the arbiter's host"
+ENABLE_TLS = "remove `-s off` from the options of corosync-qnetd in /etc/default/corosync-qnetd, and restart it"
 
 
 def enroll(
@@ -150,9 +151,21 @@ def _wall_clock() -> float:
 
 
 def _start_tls(connection: socket.socket, cluster: str) -> None:
-    connection.sendall(encode(Message(Kind.PREINIT, seq=1, cluster=cluster)))
-    _receive(connection, Kind.PREINIT_REPLY)
+    if _greet(connection, cluster) == Tls.UNSUPPORTED:
+        raise Failed("the arbiter does not offer TLS", ENABLE_TLS)
     connection.sendall(encode(Message(Kind.STARTTLS, seq=2)))
+
+
+def requires_tls(host: str, port: int, cluster: str) -> bool:
+    """Return True if the arbiter says that it refuses clients without TLS."""
+    with contextlib.suppress(WireError, OSError, ClientError), open_connection(host, port) as connection:
+        return _greet(connection, cluster) == Tls.REQUIRED
+    return False
+
+
+def _greet(connection: socket.socket, cluster: str) -> Tls | None:
+    connection.sendall(encode(Message(Kind.PREINIT, seq=1, cluster=cluster)))
+    return _receive(connection, Kind.PREINIT_REPLY).tls
 
 
 def _receive(connection: socket.socket, expected: Kind) -> Message:

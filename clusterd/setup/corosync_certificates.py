@@ -7,6 +7,7 @@ writes a certificate in DER format. Other clusters have all of it in one PKCS #1
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -68,6 +69,7 @@ def _read(data: bytes, keys: list[PrivateKeyTypes], found: list[x509.Certificate
     try:
         found.append(x509.load_der_x509_certificate(data))
     except ValueError:
-        key, certificate, others = pkcs12.load_key_and_certificates(data, None)
+        with warnings.catch_warnings(action="ignore", category=UserWarning):  # pk12util writes BER, not DER
+            key, certificate, others = pkcs12.load_key_and_certificates(data, None)
         keys += [] if key is None else [key]
         found += [*([] if certificate is None else [certificate]), *others]

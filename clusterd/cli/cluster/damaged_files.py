@@ -15,6 +15,7 @@ from clusterd.client import Conflict, Failed
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
 from clusterd.lab import actions, layout, waiting
+from clusterd.setup.migration import programs, progress
 from clusterd.setup.processes import service
 from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state import damage
@@ -45,6 +46,8 @@ class StoppedNode:
 
     def find_damage(self) -> list[Damage]:
         """Return its damaged files; none if the daemon needs no operator, or this user may not read them."""
+        if self._is_left_to_corosync():
+            return []
         try:
             with self.rights():
                 joining = self._lab is None and FileSwap(self._place).pending and not self.files.config.exists()
@@ -53,8 +56,24 @@ class StoppedNode:
             return []
         return sorted(found, key=lambda one: not one.manual) if any(one.manual for one in found) else []
 
+    def _read_import(self) -> progress.Progress | None:
+        """Return the last change of this host's cluster stack, as far as this user can read it."""
+        try:
+            return progress.read(self._place) if self._lab is None else None
+        except (OSError, Failed):
+            return None
+
+    def _is_left_to_corosync(self) -> bool:
+        """Return True if `import` has stopped clusterd on purpose, so that its files need no repair."""
+        last = self._read_import()
+        if last is None or (last.target == "clusterd" and last.cleared):
+            return False
+        return not last.finished or programs.is_running(programs.COROSYNC)
+
     def hint(self) -> str:
         """Return why the daemon cannot start, and the next step; "" if its files are not the reason."""
+        if self._is_left_to_corosync() and (last := self._read_import()) and not last.finished:
+            return progress.describe_incomplete(last.target)
         found = self.find_damage()
         return printable(f"{found[0].text}: {found[0].hint()}") if found else ""
 

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from clusterd.setup.migration.host_steps import HostChangeover
     from clusterd.setup.migration.lockstep import Stack
 
-_COMMANDS = {"clusterd": "clusterctl import", "corosync": "clusterctl import --undo"}
 _WAIT, _WAIT_AT_TERMINAL = 3.0, 30.0
 """Seconds for which a dry run waits for that on the other nodes."""
 
@@ -34,7 +33,7 @@ def run(context: CommandContext) -> int:
 
 
 def _run(context: CommandContext) -> int:
-    from clusterd.setup.migration import drive
+    from clusterd.setup.migration import drive, progress
     from clusterd.setup.migration.findings import Findings
     from clusterd.setup.undo import resume
 
@@ -69,9 +68,7 @@ def _run(context: CommandContext) -> int:
         drive.run(changeover, reports, lambda waiting: _announce(context, target, waiting))
     except BaseException:
         if changeover.begun:
-            to_go_back = _COMMANDS["corosync" if target == "clusterd" else "clusterd"]
-            text = f"to continue, run `{_COMMANDS[target]}` on all nodes; to go back, run `{to_go_back}` on all nodes"
-            steps.warn(f"the change is incomplete: {text}")
+            steps.warn(progress.describe_incomplete(target))
         raise
     answer |= {"changed": steps.done, "warnings": steps.warnings, "steps": steps.done}
     context.print_answer(answer, lambda: _closing_note(target, cluster, bool(steps.done)))
@@ -92,6 +89,8 @@ def _rehearse(context: CommandContext, changeover: HostChangeover, reports: Chan
 
 
 def _announce(context: CommandContext, target: Stack, waiting: Waiting) -> None:
+    from clusterd.setup.migration.progress import COMMANDS
+
     if waiting.opposed:
         text = f"{', '.join(waiting.opposed)}: the command there works in the other direction"
         text += "; run the same one on all nodes"
@@ -101,9 +100,13 @@ def _announce(context: CommandContext, target: Stack, waiting: Waiting) -> None:
     elif waiting.quorum:
         text = "waiting until the cluster is quorate"
     elif waiting.absent:
-        text = f"waiting for {', '.join(waiting.absent)}: run `{_COMMANDS[target]}` there"
+        text = f"waiting for {', '.join(waiting.absent)}: run `{COMMANDS[target]}` there"
     else:
         text = f"waiting for {', '.join(waiting.nodes) or 'Pacemaker to find all resources'}"
+    if waiting.silent:
+        without = "".join(f" --without {name}" for name in waiting.silent)
+        text += f"\nIf it cannot be started: switch it off, press Ctrl-C, and run `{COMMANDS['corosync']}{without}`"
+        text += " on all other nodes."
     context.print_note(text)
 
 

@@ -52,6 +52,7 @@ class Channel:
         self.port = next(port for port in range(FIRST_PORT + MAX_LINKS - 1, 0, -1) if port not in used)
         self.other_key: frozenset[NodeId] = frozenset()
         self._peers = peers
+        self._heard = dict.fromkeys(peers, float("inf"))  # when each node's last message arrived
         self._sockets: dict[int, socket.socket] = {}
         for family in sorted({_family(ip) for addresses in peers.values() for ip in addresses}):
             self._sockets[family] = _bind("::" if family == socket.AF_INET6 else "", self.port)
@@ -78,6 +79,10 @@ class Channel:
             stop.set()
             thread.join()
 
+    def find_silent(self, seconds: float) -> set[NodeId]:
+        """Return the nodes that have sent messages, but none for this long."""
+        return {node for node, heard in self._heard.items() if time.monotonic() - heard > seconds}
+
     def _exchange(self, lockstep: Lockstep) -> None:
         """Send this node's report to all others, and receive theirs for a moment."""
         for node, addresses in self._peers.items():
@@ -91,6 +96,7 @@ class Channel:
                     data, (ip, port, *_) = ready.recvfrom(MAX_MESSAGE)
                     lockstep.receive(data)
                     senders = {node for node, addresses in self._peers.items() if ip in addresses and port == self.port}
+                    self._heard.update(dict.fromkeys(senders, time.monotonic()))
                     self.other_key = self.other_key - senders if lockstep.is_signed(data) else self.other_key | senders
 
 

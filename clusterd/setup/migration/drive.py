@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-from clusterd.client import Conflict, Failed, UsageError
+from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
 from clusterd.config.schema import ClusterConfig
 from clusterd.setup import create
 from clusterd.setup.migration import channel, host_checks, old_config, progress, to_clusterd, to_corosync
@@ -29,6 +29,8 @@ _POLL = 0.05
 """Seconds between two looks at the state that this node is waiting for."""
 _PATIENCE = 3.0
 """Seconds to wait at one stage before the user is told why."""
+_DEADLINE = 900.0
+"""Seconds to wait at one stage. Pacemaker and the resource managers may take minutes to stop."""
 _QUOTED = 300
 """Characters of a problem that a dry run sends to the other nodes."""
 
@@ -40,6 +42,7 @@ class Waiting:
     absent:    those on which the command does not run, or only as a dry run.
     opposed:   those on which it works in the other direction.
     other_key: those whose reports are signed with another key.
+    silent:    those that may have failed after this host has begun.
     quorum:    True if all nodes are present, but the cluster is not quorate yet.
     """
 
@@ -47,6 +50,7 @@ class Waiting:
     absent: tuple[str, ...]
     opposed: tuple[str, ...]
     other_key: tuple[str, ...]
+    silent: tuple[str, ...]
     quorum: bool
 
 
@@ -99,7 +103,7 @@ def prepare(
 def _read_state(place: NodePaths, target: Stack) -> tuple[ClusterConfig | None, progress.Progress | None]:
     """Return clusterd's configuration and the last changeover. Raises Conflict if this host cannot change its stack."""
     last, present = progress.read(place), create.cluster_config(place)
-    if present is not None and last is None:
+    if present is not None and (last is None or (last.finished and last.target == COROSYNC)):
         text = f"this host is in the cluster {present.cluster_name}, but was not imported"
         raise Conflict(text, "nothing was changed; remove this node before its cluster goes back to corosync")
     with place.owner_rights():
@@ -143,7 +147,10 @@ def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, s
 
 
 def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waiting], None]) -> None:
-    """Run the changeover to its end. announce: called when this takes longer, and whenever the reason changes."""
+    """Run the changeover to its end. Raises ClientError and OSError.
+
+    announce: called when this takes longer, and whenever the reason changes.
+    """
     lockstep, name = changeover.lockstep, changeover.config.name_of
     stage, since, known = lockstep.stage, time.monotonic(), None
     changeover.commit_facts()
@@ -153,13 +160,22 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
             if lockstep.stage != stage:
                 stage, since, known = lockstep.stage, time.monotonic(), None
             running = {node for node, report in lockstep.reports.items() if not report.facts.get("dry_run")}
+            running -= reports.find_silent(_PATIENCE)
+            absent = tuple(name(node) for node in missing if node != lockstep.me and node not in running)
             waiting = Waiting(
                 tuple(map(name, missing)),
-                tuple(name(node) for node in missing if node != lockstep.me and node not in running),
+                absent,
                 tuple(name(node) for node in lockstep.opposed() if node in running),
                 tuple(name(node) for node in missing if node in reports.other_key and node not in running),
+                absent if absent and changeover.begun else (),
                 missing == [lockstep.me],
             )
             if waiting != known and time.monotonic() - since > _PATIENCE:
                 announce(waiting)
                 known = waiting
+            if time.monotonic() - since > _DEADLINE:
+                awaited = "quorum" if waiting.quorum else ", ".join(waiting.nodes) or "Pacemaker"
+                text = f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {awaited}"
+                if changeover.begun:
+                    raise OutcomeUnknown(text, progress.describe_incomplete(lockstep.target))
+                raise Timeout(text, "nothing was changed; run the command on all nodes at the same time")

@@ -18,6 +18,7 @@ from clusterd.setup.processes import replaced_units, service
 
 _SMALL_FILES = 1 << 20
 """Free bytes for a configuration, its copy and the keys."""
+_NOT_LOADABLE = ("bad-setting", "error")
 
 
 def check_programs(findings: Findings) -> None:
@@ -59,6 +60,9 @@ def check_own_units(findings: Findings) -> None:
     elif state in ("", "not-found"):
         text = "clusterd.service is not installed, so no cluster stack would start at boot"
         findings.refuse(Conflict(text, "run clusterctl install"))
+    elif service.systemctl("show", "--value", "-p", "LoadState", "clusterd.service").stdout.strip() in _NOT_LOADABLE:
+        hint = "correct the unit and its drop-ins; systemd-analyze verify clusterd.service shows the error"
+        findings.refuse(Conflict("systemd cannot load clusterd.service", hint))
 
 
 def try_directory(findings: Findings, directory: Path, needed: int = _SMALL_FILES) -> bool:

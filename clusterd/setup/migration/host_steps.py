@@ -25,9 +25,10 @@ from clusterd.setup.migration.lockstep import Lockstep
 from clusterd.setup.migration.programs import CLUSTER_MANAGER, COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS, QDEVICE
 from clusterd.setup.migration.progress import Progress
 from clusterd.setup.processes import service
-from clusterd.state import old_cluster
+from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
 from transport.ids import LinkId, NodeId
+from transport.io import spare_files
 
 _MANAGERS = {one.unit: one for one in (PACEMAKER, LOCAL_MANAGER, CLUSTER_MANAGER)}
 
@@ -232,8 +233,14 @@ class HostChangeover(Changeover):
         if was_running:
             self.report("stopped clusterd")
         current = create.cluster_config(place)
-        if current is None:
-            return
+        if current is not None:
+            self._hand_back(current)
+        with place.owner_rights():
+            if not place.config.exists():  # `recover` would restore it from this copy, and start clusterd
+                spare_files.remove_both(place.state / last_config.NAME)
+
+    def _hand_back(self, current: ClusterConfig) -> None:
+        place = self.place
         config = old_config.convert_back(current.text, old_config.ORIGINAL.read_bytes())
         state = old_cluster.read_state(place)
         old = pmxcfs_database.read_version(pmxcfs_database.PATH)

@@ -9,7 +9,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum
+from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound
+from clusterd.config import device_section
+from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig
 from clusterd.setup import arbiter_enrollment, corosync_certificates, quorum_device
 from clusterd.setup.migration import programs
@@ -26,7 +28,7 @@ _WITHOUT = "to import the cluster without the device's vote, stop corosync-qdevi
 def read_credentials(cluster: str) -> DeviceCredentials:
     """Return the key and the certificates of corosync-qdevice on this host. Raises ClientError."""
     if not DATABASE.is_dir():
-        raise Failed(f"corosync-qdevice has no certificates in {DATABASE}")
+        raise NotFound(f"corosync-qdevice has no certificates in {DATABASE}")
     with tempfile.TemporaryDirectory() as folder:
         own, authority = f"{folder}/cluster.p12", f"{folder}/authority.pem"
         password = ("-k", str(file)) if (file := DATABASE / "pwdfile.txt").exists() else ("-K", "")
@@ -53,12 +55,21 @@ def try_arbiter(place: NodePaths, config: ClusterConfig, findings: Findings) -> 
     except ClientError as error:
         text = f"clusterd cannot use the arbiter {device.host}: {error.message}"
         if votes_now:
-            findings.refuse(Conflict(text, f"it must run and accept TLS; {_WITHOUT}"))
+            findings.refuse(Conflict(text, f"{_describe_repair(config, device, error)}; {_WITHOUT}"))
         else:
             findings.warn(
                 f"{text}; corosync-qdevice is not running either", f"after the import, {_set_up_hint(device)}"
             )
     _try_heuristics(place, device, findings)
+
+
+def _describe_repair(config: ClusterConfig, device: DeviceOptions, error: ClientError) -> str:
+    """Return how the arbiter becomes usable for clusterd, while corosync-qdevice keeps its vote."""
+    if isinstance(error, NotFound):  # it is used without TLS
+        nodes = [next(iter(node.addresses.values())) for node in config.transport.nodes.values()]
+        command = shlex.join(["corosync-qdevice-net-certutil", "-Q", "-n", config.cluster_name, device.host, *nodes])
+        return f"to create them without a restart, run this on one node, with SSH access as root: {command}"
+    return error.hint if error.hint == arbiter_enrollment.ENABLE_TLS else "it must run and accept this certificate"
 
 
 def _set_up_hint(device: DeviceOptions) -> str:
@@ -108,8 +119,11 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
     return None
 
 
-def check_way_back(client: Client, config: ClusterConfig) -> None:
-    """Raise Conflict if clusterd has a certificate for its arbiter that corosync-qdevice lacks."""
+def check_way_back(client: Client, config: ClusterConfig, text: bytes) -> None:
+    """Raise Conflict if corosync-qdevice needs clusterd's certificate for the arbiter, but lacks it.
+
+    text: the configuration for corosync.
+    """
     try:
         present, _ = quorum_device.read_credentials(client)
     except (Failed, NoQuorum):  # the tree is not readable without other nodes; `confirm_vote` reports a lost vote
@@ -120,14 +134,16 @@ def check_way_back(client: Client, config: ClusterConfig) -> None:
         usable = read_credentials(config.cluster_name).certificate == present.certificate
     except ClientError:
         usable = False
+    if not usable and device_section.arbiter_keys(ConfigDraft(text)).get("tls") in ("off", "no", "0"):
+        usable = not arbiter_enrollment.requires_tls(config.device.host, config.device.port, config.cluster_name)
     if not usable or not programs.is_installed(QDEVICE):
-        text = f"corosync-qdevice on this host cannot use the arbiter {config.device.host}, so its vote would be lost"
-        raise Conflict(text, "run clusterctl qdevice remove, and set the device up for corosync after the change")
+        why = f"corosync-qdevice on this host cannot use the arbiter {config.device.host}, so its vote would be lost"
+        raise Conflict(why, "run clusterctl qdevice remove, and set the device up for corosync after the change")
 
 
 def start_again() -> None:
-    """Start corosync-qdevice if it has certificates. corosync must be running. `confirm_vote` reports a failure."""
-    if DATABASE.is_dir():
+    """Start corosync-qdevice if it is installed. corosync must be running. `confirm_vote` reports a failure."""
+    if programs.is_installed(QDEVICE):
         Path("/run", QDEVICE.unit).mkdir(mode=0o770, exist_ok=True)  # without systemd, nothing else creates it
         try:
             programs.start(QDEVICE)
@@ -143,7 +159,7 @@ def confirm_vote(report: Callable[[str], None]) -> str | None:
         rows = programs.read_output("corosync-quorumtool", "-si").splitlines()
         return any(flags in row and row.endswith("(local)") for row in rows)
 
-    if DATABASE.is_dir() and _wait_for_vote(has_vote):
+    if programs.is_running(QDEVICE) and _wait_for_vote(has_vote):
         report("the arbiter votes for this node through corosync-qdevice")
         return None
     return "the arbiter does not vote for this node, so the cluster tolerates fewer failures (run corosync-qdevice -f)"

@@ -11,6 +11,7 @@ from clusterd.state.node_paths import NodePaths
 from transport.io import spare_files
 
 NAME = "import"
+COMMANDS = {"clusterd": "clusterctl import", "corosync": "clusterctl import --undo"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,3 +54,10 @@ def write(place: NodePaths, progress: Progress) -> None:
         del fields["unmanaged"]
     with place.owner_rights():
         spare_files.write_both(place.state / NAME, json.dumps(fields).encode())
+
+
+def describe_incomplete(target: Stack) -> str:
+    """Return how to continue or reverse an interrupted change."""
+    back = COMMANDS["corosync" if target == "clusterd" else "clusterd"]
+    text = f"to continue, run `{COMMANDS[target]}` on all nodes; to go back, run `{back}` on all nodes"
+    return f"the change to {target} is incomplete: {text}"

@@ -146,8 +146,11 @@ class ToClusterd(HostChangeover):
 
     def start_stack(self) -> None:
         self.free_ports()
-        if service.running_pid(self.place) is None:
-            self.report(f"started clusterd, pid {service.start(self.place).pid}")
+        was_running = service.running_pid(self.place) is not None
+        if not was_running or not self._new.finished:  # an interrupted run may have started only the daemon
+            started = service.start(self.place)
+            if not was_running:
+                self.report(f"started clusterd, pid {started.pid}")
         programs.start_sockets(self.place)
 
     def find_missing(self, quorate: bool) -> list[NodeId]:

@@ -92,7 +92,7 @@ class ToCorosync(HostChangeover):
             findings.warn(f"the heuristic {name} is omitted, because corosync-qdevice would run it as root")
         if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.place) is not None:
             with findings.attempt(), Client(self.place.socket, name="clusterctl") as client:
-                old_device.check_way_back(client, self.config)
+                old_device.check_way_back(client, self.config, text)
 
     def _check_added_nodes(self, original: bytes, findings: Findings) -> None:
         """Refuse nodes that have joined since the import. They have neither corosync's key nor its configuration."""

@@ -15,15 +15,17 @@ import pytest
 
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import FILE, StateImage
-from clusterd.cli.cluster import migration
+from clusterd.cli.cluster import damaged_files, migration
 from clusterd.cli.main import main
-from clusterd.client import ClientError, Conflict, Failed
+from clusterd.client import ClientError, Conflict, Failed, OutcomeUnknown, Timeout
 from clusterd.host import resolver
+from clusterd.setup import arbiter_enrollment, create
 from clusterd.setup.backup import new_host
 from clusterd.setup.migration import (
     channel,
     drive,
     old_config,
+    old_device,
     pacemaker,
     pmxcfs_database,
     programs,
@@ -34,7 +36,9 @@ from clusterd.setup.migration.findings import Findings
 from clusterd.setup.migration.host_steps import HostChangeover
 from clusterd.setup.migration.lockstep import Report, Stack, Stage
 from clusterd.setup.processes import replaced_units, service
+from clusterd.state import last_config
 from tests.clusterd.setup.migration.old_host import KEYS, OldHost, Steps, describe
+from transport.checksum import append_checksum
 
 FILE_OF_PMXCFS = make_entry("storage.cfg", FILE, b"dir", revision=2, created=2, mtime=0, writer=1)
 
@@ -187,7 +191,10 @@ def test_the_daemon_finds_its_node_by_the_name_of_an_address(host: OldHost, monk
     assert config is not None and config.me == 2
 
 
-@pytest.mark.parametrize("state, problem", [("masked", "unmask clusterd"), ("enabled", "prevents masking corosync")])
+@pytest.mark.parametrize(
+    "state, problem",
+    [("masked", "unmask clusterd"), ("enabled", "prevents masking corosync"), ("bad-setting", "cannot load clusterd")],
+)
 def test_units_are_checked(host: OldHost, monkeypatch: pytest.MonkeyPatch, state: str, problem: str) -> None:
     monkeypatch.setattr(service, "has_systemd", lambda: True)
     monkeypatch.setattr(service, "systemctl", lambda *words: programs._run("echo", state))
@@ -296,3 +303,96 @@ def test_the_way_back_needs_no_readable_tree(host: OldHost, monkeypatch: pytest.
     monkeypatch.setattr(to_corosync, "Client", lambda *words, **options: contextlib.nullcontext(client))
     to_corosync.check_host(host.place, findings := Findings())
     assert (findings.problems, len(findings.warnings)) == ([], bool(revision))
+
+
+def stopped_node(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> damaged_files.StoppedNode:
+    """Return an imported node whose daemon has run."""
+    pretend_import(host)
+    config = create.cluster_config(host.place)
+    assert config is not None
+    (host.place.state / last_config.NAME).write_bytes(append_checksum(last_config.encode(config)))
+    monkeypatch.setattr(damaged_files, "node_paths", lambda *arguments: host.place)
+    return damaged_files.StoppedNode(MagicMock(options={"node": None}))
+
+
+def test_a_host_that_went_back_is_not_recovered(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`recover` would start clusterd again, and mask corosync."""
+    node, changeover = stopped_node(host, monkeypatch), prepare(host, "corosync")[1]
+    host.running.clear()
+    changeover.stop_clusterd()
+    assert node.hint() == ""
+
+
+@pytest.mark.parametrize(
+    "record, hint",
+    [
+        (progress.Progress("clusterd"), "to continue, run `clusterctl import` on all nodes"),
+        (progress.Progress("corosync", cleared=True), "to continue, run `clusterctl import --undo` on all nodes"),
+        (progress.Progress("corosync", cleared=True, finished=True), ""),  # by version 0.3.0
+        (progress.Progress("clusterd", cleared=True, finished=True), "clusterctl recover"),
+    ],
+)
+def test_only_a_lost_configuration_is_recovered(
+    host: OldHost, monkeypatch: pytest.MonkeyPatch, record: progress.Progress, hint: str
+) -> None:
+    node = stopped_node(host, monkeypatch)
+    host.place.config.unlink()
+    progress.write(host.place, record)
+    assert hint in node.hint() and bool(node.find_damage()) == ("recover" in hint)
+
+
+def test_a_cluster_created_after_the_way_back_was_not_imported(host: OldHost) -> None:
+    pretend_import(host)
+    progress.write(host.place, progress.Progress("corosync", cleared=True, finished=True))
+    with pytest.raises(Conflict, match="was not imported"):
+        prepare(host, "corosync")
+
+
+@pytest.mark.parametrize("begun, error", [(False, Timeout), (True, OutcomeUnknown)])
+def test_a_missing_node_is_named_and_not_awaited_forever(
+    host: OldHost, monkeypatch: pytest.MonkeyPatch, begun: bool, error: type[ClientError]
+) -> None:
+    host.place.make_directories()
+    changeover, announced = prepare(host)[1], list[drive.Waiting]()
+    if begun:
+        changeover.begin()
+    monkeypatch.setattr(drive, "_PATIENCE", 0)
+    monkeypatch.setattr(drive, "_DEADLINE", 0)
+    with pytest.raises(error, match="hp2"):
+        drive.run(changeover, MagicMock(find_silent=lambda seconds: set()), announced.append)
+    migration._announce(context := MagicMock(), "clusterd", announced[0])
+    assert ("--undo --without hp2" in context.print_note.call_args[0][0]) == begun
+
+
+def test_a_device_without_certificates_is_told_how_to_get_them(host: OldHost) -> None:
+    run_device(host)
+    assert "corosync-qdevice-net-certutil -Q -n office 127.0.0.9 127.0.0.1 127.0.0.2" in describe(prepare(host)[0])
+
+
+@pytest.mark.parametrize("tls, required, usable", [("off", False, True), ("off", True, False), ("on", False, False)])
+def test_a_device_without_tls_needs_no_certificate_on_the_way_back(
+    host: OldHost, monkeypatch: pytest.MonkeyPatch, tls: str, required: bool, usable: bool
+) -> None:
+    run_device(host)
+    configure(b"host:", b"tls: %s\nhost:" % tls.encode())
+    monkeypatch.setattr(old_device.quorum_device, "read_credentials", lambda client: (MagicMock(), 1))
+    monkeypatch.setattr(arbiter_enrollment, "requires_tls", lambda *arguments: required)
+    with contextlib.nullcontext() if usable else pytest.raises(Conflict):
+        old_device.check_way_back(MagicMock(), prepare(host)[1].config, old_config.CONFIG.read_bytes())
+
+
+def test_a_device_without_certificates_is_started_again(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Path, "mkdir", MagicMock())
+    monkeypatch.setattr(programs, "start", start := MagicMock())
+    old_device.start_again()
+    start.assert_called_once_with(programs.QDEVICE)
+
+
+def test_a_continued_import_starts_the_other_services(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first run was interrupted after it had started the daemon, but not the mount."""
+    changeover = prepare(host)[1]
+    monkeypatch.setattr(service, "running_pid", lambda place: 7)
+    monkeypatch.setattr(service, "start", start := MagicMock())
+    monkeypatch.setattr(programs, "start_sockets", MagicMock())
+    changeover.start_stack()
+    start.assert_called_once()
