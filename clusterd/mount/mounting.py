@@ -77,6 +77,14 @@ def unmount_dead(path: Path) -> None:
         unmount(place)
 
 
+def responds(path: Path) -> bool:
+    """Return True if the process that serves this mount answers within ANSWER_TIMEOUT."""
+    try:
+        return not _is_dead(path)
+    except Refused:
+        return False
+
+
 def _is_dead(place: Path) -> bool:
     """Return True if the process that served this mount has exited. Raises Refused if it does not answer.
 

@@ -97,12 +97,15 @@ def _next_steps(name: str, left: Leftovers, files: str) -> str:
 
 
 def leave(context: CommandContext) -> int:
+    from clusterd.host import disk_probe
     from clusterd.setup import leave as leaving
     from clusterd.setup.undo import resume
     from clusterd.state.node_paths import node_paths
 
     where = node_paths(context["config"], context["state"], context.socket())
     where.check_permission()
+    if where.state.is_dir():
+        disk_probe.time_writes(where.state, 1)
     _lock = None if context["dry-run"] else resume.lock_host_files(where)  # held until this process exits
     found = leaving.find_membership(where)
     if found is None:

@@ -15,12 +15,15 @@ if TYPE_CHECKING:
 
 CLOCK_WARNING = 10.0
 """The difference between the clocks, in seconds, that causes a warning."""
+ANSWER_TIMEOUT = 10.0
+"""Seconds for the arbiter to answer. After CHECK_TIMEOUT, `doctor` would suspect a disk."""
 
 
 def arbiter(facts: NodeFacts) -> Finding:
-    from clusterd.client import ClientError, Denied
+    from clusterd.client import ClientError, Denied, Timeout
     from clusterd.handlers.device_summary import setup_command
     from clusterd.handlers.problems import gives_way
+    from clusterd.host.deadlines import call_within
     from clusterd.setup.quorum_device import is_far
 
     if facts.status is None:
@@ -38,7 +41,11 @@ def arbiter(facts: NodeFacts) -> Finding:
             after_quorum("clusterctl qdevice setup ADDR", facts.status),
         )
     try:
-        days, ahead = _check_connection(facts, device)
+        silent = f"{device['host']} did not respond"
+        days, ahead = call_within(ANSWER_TIMEOUT, lambda: _check_connection(facts, device), silent)
+    except Timeout as error:
+        check = f"if that works, check the network to its TCP port {device['port']}"
+        return problem(error.message, f"On {device['host']}: clusterd-qnetd status; {check}")
     except Denied as error:
         if device["state"] == "connected":
             return skipped("only root may read the cluster's key for it")

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 
 from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import format_size, printable
+from clusterd.client.errors import Failed
 from clusterd.handlers.problems import disk_hint, disk_problem
-from clusterd.host import owner
+from clusterd.host import disk_probe
 
 _SYNCS = 20
 _GOOD = 0.010  # longest acceptable fsync, in seconds
@@ -48,26 +48,12 @@ def speed(facts: NodeFacts) -> Finding:
         return skipped(f"{state} does not exist or is not accessible")
     if not os.access(state, os.W_OK):
         return skipped(f"only root and the daemon's user may write to {state}")
-    if facts.status is not None and facts.status["store"]["state"] == "disk_error":  # a write might never return
+    if facts.status is not None and facts.status["store"]["state"] == "disk_error":
         return problem(f"the daemon cannot write to {state}", disk_hint(facts.status["node"]["name"]))
-    durations = []
-    path = f"{state}/.doctor-{os.getpid()}"
     try:
-        with owner.rights_of_owner(state):
-            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-        try:
-            for _ in range(_SYNCS):
-                os.write(descriptor, bytes(512))
-                started = time.perf_counter()
-                os.fsync(descriptor)
-                durations.append(time.perf_counter() - started)
-        finally:
-            os.close(descriptor)
-    except OSError as error:
-        return problem(f"{state}: {error.strerror}", "Check this disk: the daemon cannot write to it either")
-    finally:
-        with contextlib.suppress(OSError), owner.rights_of_owner(state):
-            os.unlink(path)
+        durations = disk_probe.time_writes(state, _SYNCS)
+    except Failed as error:
+        return problem(error.message, "Check this disk: the daemon cannot write to it either")
     typical, worst = sorted(durations)[_SYNCS // 2], max(durations)
     text = f"an fsync takes {typical * 1000:.1f} ms (longest: {worst * 1000:.1f} ms)"
     if typical < _GOOD:

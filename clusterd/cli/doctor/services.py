@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from clusterd.cli.doctor.finding import Finding, ok, reported, skipped, warning
+from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -19,7 +19,7 @@ def mount(facts: NodeFacts) -> Finding:
     """Check that the cluster's files are mounted."""
     from clusterd.mount import mounting
     from clusterd.setup.processes import mount_point
-    from clusterd.setup.processes.service import MOUNT
+    from clusterd.setup.processes.service import MOUNT, has_systemd
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)
@@ -33,6 +33,11 @@ def mount(facts: NodeFacts) -> Finding:
         )
     if kind != mounting.KIND:
         return warning(f"another file system ({kind}) is mounted in {MOUNT}", f"umount {MOUNT} && clusterctl start")
+    if not mounting.responds(MOUNT):
+        text = f"{MOUNT} is mounted, but clusterd-mount does not respond"
+        return problem(
+            text, "systemctl restart clusterd-mount" if has_systemd() else "clusterctl stop && clusterctl start"
+        )
     return ok(f"mounted in {MOUNT}")
 
 

@@ -29,7 +29,7 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.version import increment_version
-from clusterd.host import resolver
+from clusterd.host import disk_probe, resolver
 from clusterd.setup import addresses, create
 from clusterd.setup.backup import restored_tree
 from clusterd.setup.backup.archive import Backup
@@ -153,6 +153,7 @@ def check_restore(place: NodePaths, backup: Backup, host: NewHost) -> StateImage
         if (free := shutil.disk_usage(existing).free) < needed:
             text = f"{existing} has {free >> 20} MiB free, but the restore needs {(needed >> 20) + 1} MiB"
             raise Failed(text, "nothing was changed; free some space")
+        disk_probe.time_writes(existing, 1)
     return image
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import threading
@@ -20,7 +21,7 @@ from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.doctor.run import CHECKS
 from clusterd.client import NotFound
 from clusterd.config import authkey
-from clusterd.host import sockets
+from clusterd.host import disk_probe, sockets
 from clusterd.mount import mounting
 from clusterd.setup import certificate_renewal
 from clusterd.setup.processes import service
@@ -286,8 +287,7 @@ def test_disk_speed_and_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     found = disk.speed(patient(tmp_path))
     assert found.message.startswith("an fsync takes ")
     assert {path.name for path in tmp_path.iterdir()} - before == {"corosync.conf"}
-    slow = os.fsync
-    monkeypatch.setattr(os, "fsync", lambda fd: (time.sleep(0.011), slow(fd)))
+    monkeypatch.setattr(disk_probe, "time_writes", lambda _, count: [0.011] * count)
     assert disk.speed(patient(tmp_path)).state == "warning"
     for free, state in ((4 << 30, "ok"), (500 << 20, "warning"), (1 << 20, "problem")):
         full = cast(Any, type("Full", (), {"f_bavail": free, "f_frsize": 1}))
@@ -295,12 +295,19 @@ def test_disk_speed_and_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         assert disk.space(patient(tmp_path)).state == state
 
 
-def test_a_disk_that_the_daemon_cannot_write_to_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_the_command_itself_does_not_write_to_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """A thread that writes to a frozen file system cannot be killed, so the command would never end."""
+    monkeypatch.setattr(os, "fsync", lambda fd: pytest.fail("it writes"))
+    monkeypatch.setattr(disk_probe, "TIMEOUT", 0.0)
+    found = disk.speed(patient(tmp_path, running=False))
+    assert (found.state, found.message) == ("problem", f"{tmp_path}: the disk did not respond within 0 s")
+
+
+def test_a_disk_that_the_daemon_cannot_write_to_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     facts = patient(tmp_path)
     assert facts.status is not None
     facts.status["store"]["state"] = "disk_error"
-    monkeypatch.setattr(os, "fsync", lambda fd: pytest.fail("it writes"))
+    monkeypatch.setattr(disk_probe, "time_writes", lambda *_: pytest.fail("it writes"))
     assert disk.speed(facts).state == "problem"
 
 
@@ -360,8 +367,39 @@ def test_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(mounting, "mounted_type", lambda _: "fuse")
     assert services.mount(patient(tmp_path)).message == "another file system (fuse) is mounted in /etc/pve"
     monkeypatch.setattr(mounting, "mounted_type", lambda _: "fuse.clusterd")
+    monkeypatch.setattr(os, "statvfs", lambda _: None)
     assert services.mount(patient(tmp_path)).state == "ok"
     assert services.mount(patient(tmp_path, running=False)).state is None
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+def test_a_mount_that_does_not_respond(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hangs: bool):
+    """Its process is suspended or has exited, but the kernel still lists the mount."""
+    over = threading.Event()
+
+    def statvfs(_: object) -> None:
+        if not hangs:
+            raise OSError(errno.ENOTCONN, "not connected")
+        over.wait()
+
+    monkeypatch.setattr(mounting, "mounted_type", lambda _: "fuse.clusterd")
+    monkeypatch.setattr(mounting, "ANSWER_TIMEOUT", 0.01 if hangs else 5.0)
+    monkeypatch.setattr(os, "statvfs", statvfs)
+    found = services.mount(patient(tmp_path))
+    over.set()
+    assert (found.state, found.message) == ("problem", "/etc/pve is mounted, but clusterd-mount does not respond")
+
+
+def test_a_silent_arbiter_is_not_blamed_on_a_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """A suspended arbiter accepts the connection, and never answers."""
+    over, status = threading.Event(), FakeBackend().status()
+    status["qdevice"] = cast(Any, {"state": "connecting", "host": "pi", "port": 5403})
+    monkeypatch.setattr(arbiter, "ANSWER_TIMEOUT", 0.01)
+    monkeypatch.setattr(arbiter, "_check_connection", lambda *_: over.wait(1))
+    found = arbiter.arbiter(patient(tmp_path, status=status))
+    over.set()
+    assert found.message == "pi did not respond within 0.01 s"
+    assert found.advice == "On pi: clusterd-qnetd status; if that works, check the network to its TCP port 5403"
 
 
 def test_a_service_without_access_to_sockets_skips_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -16,7 +16,7 @@ from cfs.io.opening import open_store
 from cfs.log.disk_requests import StoreImage
 from clusterd.client import Conflict, Failed
 from clusterd.config import authkey
-from clusterd.host import interfaces, resolver
+from clusterd.host import disk_probe, interfaces, resolver
 from clusterd.mount.mirror import File
 from clusterd.setup import addresses, create
 from clusterd.setup.backup import new_host
@@ -103,6 +103,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     monkeypatch.setattr(os, "fsync", lambda _descriptor: None)
     monkeypatch.setattr(service, "start", host.start)
     monkeypatch.setattr(service, "stop", host.stop)
+    monkeypatch.setattr(disk_probe, "time_writes", lambda *_: [0.0])
     monkeypatch.setattr(service, "running_pid", lambda _place: 7 if host.daemon else None)
     monkeypatch.setattr(guard, "clean_up_if_killed", host.guard)
     monkeypatch.setattr(create, "create_cluster", lambda *_: (host.start(), host.on_start()))
@@ -200,6 +201,14 @@ def test_the_check_finds_a_busy_port_and_a_full_disk(host: Host, monkeypatch: py
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 20))
     with pytest.raises(Failed, match="has 1 MiB free"):
         new_host.check_restore(host.place, backup, planned)
+
+
+def test_a_hanging_disk_is_found_before_the_daemon_stops(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has permissions and free space like one that works."""
+    monkeypatch.setattr(service, "stop", raising(AssertionError("the daemon was stopped")))
+    monkeypatch.setattr(disk_probe, "time_writes", raising(Failed("the disk did not respond")))
+    with pytest.raises(Failed, match="the disk did not respond"):
+        host.restore()
 
 
 @pytest.mark.parametrize(

@@ -1,14 +1,16 @@
-"""Tests of `delnode`. The numbers in the names refer to docs/requirements.md."""
+"""Tests of `delnode` and `leave`. The numbers in the names refer to docs/requirements.md."""
 
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from clusterd.client import Client, Failed
 from clusterd.control.errors import ConfigRefused
+from clusterd.host import disk_probe
 from clusterd.setup import certificate_renewal, leave
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl
@@ -149,3 +151,15 @@ def test_a_host_that_leaves_forgets_the_key_for_the_arbiter(ctl: Ctl, node: Serv
     with Client(node.path) as client:
         leave._forget_secrets(client)
     assert DEVICE_CREDENTIALS not in node.backend.tree
+
+
+@pytest.mark.parametrize("option", ["--dry-run", "--yes"])
+def test_leave_does_not_begin_on_a_hanging_disk(
+    ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str
+) -> None:
+    """It would wait for ever, and could not be interrupted."""
+    monkeypatch.setattr(disk_probe, "TIMEOUT", 0.0)
+    (tmp_path / "corosync.conf").write_text(CONFIG)
+    monkeypatch.setattr(leave, "find_membership", lambda _: pytest.fail("it has begun"))
+    run = ctl("leave", "--alone", option, "--config", str(tmp_path / "corosync.conf"), "--state", str(tmp_path))
+    assert run.status == 1 and "the disk did not respond" in run.err

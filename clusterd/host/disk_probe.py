@@ -1,0 +1,53 @@
+"""Tries writing to a disk, in a process of its own.
+
+A thread that waits for a frozen or hanging disk cannot be killed, and its process cannot exit. So a command that only
+checks a disk leaves the writing to a process that it can abandon.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from clusterd.host import owner
+
+TIMEOUT = 10.0
+"""Seconds within which a disk must have stored all writes."""
+
+
+def time_writes(directory: Path, count: int) -> list[float]:
+    """Make small writes in a directory, with its owner's rights, and return the seconds that each fsync took.
+
+    Leaves no file behind. Raises Failed.
+    """
+    from clusterd.client.errors import Failed, Timeout
+    from clusterd.host.deadlines import run_command
+
+    # -I: root must not import anything from its working directory.
+    start = "import sys; sys.path.insert(0, sys.argv[1]); from clusterd.host import disk_probe; disk_probe.main()"
+    command = [sys.executable, "-I", "-c", start, str(Path(__file__).parents[2]), str(directory), str(count)]
+    hint = "check this disk and the kernel log"
+    try:
+        done = run_command(command, changes=False, timeout=TIMEOUT)
+    except Timeout:
+        raise Failed(f"{directory}: the disk did not respond within {TIMEOUT:g} s", hint) from None
+    if done.returncode:
+        raise Failed(f"{directory}: {done.stderr.strip()}", hint)
+    return [float(line) for line in done.stdout.split()]
+
+
+def main() -> None:
+    """Make the writes for `time_writes`, and print their durations."""
+    directory, count = sys.argv[2:]
+    try:
+        with owner.rights_of_owner(directory), tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+            for _ in range(int(count)):
+                file.write(bytes(512))
+                started = time.perf_counter()
+                os.fsync(file)
+                sys.stdout.write(f"{time.perf_counter() - started}\n")
+    except OSError as error:
+        sys.exit(error.strerror)
