@@ -71,6 +71,11 @@ def regain_quorum(status: Status) -> str:
     away = [node["name"] for node in status["nodes"] if not node["online"] and not node["local"]]
     if status["cluster"].get("removed"):
         return "this node was removed from the cluster, so run the command on a member"
+    gives_way = next((node.get("gives_way") for node in status["nodes"] if node["local"]), None)
+    if gives_way == "disk_recovering":
+        return "this node returns within a minute, so try again"
+    if gives_way:
+        return "free some space on this node, or repair the disk; `clusterctl status` shows more"
     if status["quorum"]["quorate"] and status["store"]["writable"]:
         return "the node has its quorum again, so try again"
     if status["quorum"]["quorate"] or not away:

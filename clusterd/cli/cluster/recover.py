@@ -27,6 +27,9 @@ _NOTHING = "There is nothing to recover: a majority of the nodes is online and s
 
 def recover(context: CommandContext) -> int:
     """Show the situation, ask for confirmation, and recover. Return 1 if any steps remain."""
+    from clusterd.cli.hints import regain_quorum
+    from clusterd.handlers.problems import gives_way
+
     revision, dry_run = context["yes"], context["dry-run"] or False
     asks = revision is None and not dry_run
     try:
@@ -40,6 +43,9 @@ def recover(context: CommandContext) -> int:
             raise
         return damaged_files.recover(context, node, found)
     with context.client() as client:
+        if gives_way(status := client.status()):
+            text = "this node has left the others because of its disk, so there is nothing to recover from here"
+            raise Failed(text, f"nothing was changed; {regain_quorum(status)}")
         seen = client.recovery()
         if dry_run or not seen["needed"]:
             context.print_answer(seen, lambda: "\n".join(_situation(seen, dry_run)))

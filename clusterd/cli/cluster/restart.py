@@ -32,6 +32,7 @@ def restart(context: CommandContext) -> int:
     wait: float | None = context["wait"]
     with context.client() as client, ExitStack() as held:
         _check_dlm(client)
+        _check_disk(client)
         _wait_for_turn(client, held, None if wait is None else time.monotonic() + wait)
         _check_dlm(client)  # the wait may have taken hours
         started = service.restart(where)
@@ -50,6 +51,15 @@ def _check_dlm(client: Client) -> None:
         raise Conflict(
             "dlm_controld does not survive a restart of clusterd, and this node would be fenced; nothing was changed",
             "stop everything that uses DLM on this node, then run systemctl stop dlm",
+        )
+
+
+def _check_disk(client: Client) -> None:
+    """Raise Conflict if the daemon cannot write to its disk. It needs the disk to start, but not to keep running."""
+    if client.status()["store"]["state"] == "disk_error":
+        raise Conflict(
+            "this node cannot write to its disk, so it could not join again; nothing was changed",
+            "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`",
         )
 
 

@@ -64,3 +64,19 @@ def test_a_hint_about_an_earlier_attempt_is_not_replaced(kind: type[ClientError]
     monkeypatch.setattr("clusterd.cli.context.DEFAULT_SOCKET", node.path)
     error = kind("failed", "an earlier attempt may have made the change", errno="EROFS", reason="exited")
     assert hint_for(context(lab="none"), error) == error.hint
+
+
+@pytest.mark.parametrize(
+    "why, hint",
+    [
+        ("disk_failed", "free some space on this node, or repair the disk; `clusterctl status` shows more"),
+        ("disk_recovering", "this node returns within a minute, so try again"),
+    ],
+)
+def test_a_node_that_gives_way_does_not_miss_the_others(why: Any, hint: str):
+    """They are running and writing. A recovery would split the cluster."""
+    backend = FakeBackend()
+    backend.members, backend.quorate = [1], False
+    status = backend.status()
+    status["nodes"][0]["gives_way"] = why
+    assert regain_quorum(status) == hint

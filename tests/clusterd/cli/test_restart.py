@@ -101,3 +101,11 @@ def test_a_daemon_that_cannot_list_programs_is_restarted(
     """During an update, the daemon is older than the command."""
     monkeypatch.setattr(Client, "programs", Mock(side_effect=UsageError("unknown operation 'programs'")))
     assert (ctl("restart").status, len(restarts)) == (0, 1)
+
+
+def test_a_node_with_a_failed_disk_is_not_restarted(ctl: Ctl, node: ServedNode, restarts: list[object]) -> None:
+    """It could not start again, and would no longer tell the others why it is away."""
+    answer = node.backend.status()
+    answer["store"]["state"] = "disk_error"
+    node.backend.status = lambda: answer
+    assert (ctl("restart").status, restarts) == (6, [])

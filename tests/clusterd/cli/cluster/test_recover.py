@@ -137,3 +137,16 @@ def test_log_names_user_and_address(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
     assert recover._operator().endswith("(sudo by anna) from 192.0.2.7")
+
+
+@pytest.mark.parametrize("options", [("--dry-run",), ("--yes", "1")])
+def test_a_node_that_gives_way_does_not_ask_to_switch_off_the_others(
+    lost: Ctl, node: ServedNode, options: tuple[str, ...]
+) -> None:
+    node.backend.lost_state = {"answers": True}
+    status = node.backend.status()
+    status["nodes"][0]["gives_way"] = "disk_failed"
+    node.backend.status = lambda: status
+    answer = lost("recover", *options)
+    assert answer.status == 1
+    assert "repair the disk" in answer.err and "switch" not in answer.out + answer.err
