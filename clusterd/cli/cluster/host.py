@@ -97,9 +97,14 @@ def stop(context: CommandContext) -> int:
     from clusterd.setup.processes import service
 
     where = checked_paths(context)
-    pid = service.running_pid(where)
+    pid = service.process_id(where)
     service.stop(where)
-    text = "clusterd is already stopped" if pid is None else "clusterd stopped cleanly"
+    if pid is None:
+        text = "clusterd is already stopped"
+    elif service.has_stopped_cleanly(where):
+        text = "clusterd stopped cleanly"
+    else:
+        text = "clusterd did not stop cleanly, but is no longer running: see journalctl -u clusterd"
     context.print_answer({"pid": pid, "changed": [] if pid is None else [text]}, lambda: text)
     return 0
 

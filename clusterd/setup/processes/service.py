@@ -181,9 +181,13 @@ def _stop(place: NodePaths, for_good: bool) -> None:
         elif replaced := replaced_units.replaced_units():
             systemctl("stop", *replaced)  # first the programs that use them, such as Pacemaker
         units = [f"{unit}.service" for unit in reversed(UNITS) if _has_unit(unit)]
+        pid = _unit_pid()
         done = systemctl(*(("disable", "--now") if for_good else ("stop",)), *units)
         if done.returncode:
             raise Failed(f"systemd could not stop clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+        if pid is not None and Path(f"/proc/{pid}").exists():  # systemd has given up on it
+            text = f"clusterd (pid {pid}) cannot be killed, probably because it waits for a disk"
+            raise Failed(text, "it exits when that disk responds; check the kernel log")
         return
     for name in reversed(UNITS):
         detached.stop_process(place, name)
@@ -223,6 +227,25 @@ def running_pid(place: NodePaths) -> int | None:
             return client.status()["node"]["pid"]
     except NoDaemon:
         return None
+
+
+def process_id(place: NodePaths) -> int | None:
+    """Return the daemon's process id, or None. Under systemd, this also finds a daemon that hangs or is starting."""
+    return (_unit_pid() if uses_systemd(place) else None) or running_pid(place)
+
+
+def has_stopped_cleanly(place: NodePaths) -> bool:
+    """Return False if systemd had to kill the daemon, or saw it fail, when it last stopped it."""
+    return not uses_systemd(place) or _unit_property("Result") == "success"
+
+
+def _unit_pid() -> int | None:
+    found = _unit_property("MainPID")
+    return (int(found) if found.isdecimal() else 0) or None
+
+
+def _unit_property(name: str) -> str:
+    return systemctl("show", f"--property={name}", "--value", "clusterd.service").stdout.strip()
 
 
 def _wait_for_reply(place: NodePaths, read_exit: Callable[[], str | None]) -> int:

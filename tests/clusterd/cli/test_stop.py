@@ -1,0 +1,43 @@
+"""`clusterctl stop` says what has happened to a daemon that hangs."""
+
+from __future__ import annotations
+
+import os
+from types import SimpleNamespace
+
+import pytest
+
+from clusterd.cli.cluster import host
+from clusterd.setup.processes import service
+from tests.clusterd.cli.conftest import Ctl
+
+GONE = 1 << 23  # no process has this id
+
+
+@pytest.mark.parametrize(
+    ("pid", "result", "status", "text"),
+    [
+        (0, "timeout", 0, "clusterd is already stopped"),
+        (GONE, "success", 0, "clusterd stopped cleanly"),
+        (GONE, "timeout", 0, "clusterd did not stop cleanly"),
+        (os.getpid(), "timeout", 1, "cannot be killed"),
+    ],
+    ids=["stopped", "clean", "killed", "waits for a disk"],
+)
+def test_a_daemon_that_does_not_reply(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch, pid: int, result: str, status: int, text: str
+) -> None:
+    """systemctl reports success even if it had to give up on the process."""
+
+    def systemctl(*words: str) -> SimpleNamespace:
+        output = pid if "--property=MainPID" in words else result if "--property=Result" in words else ""
+        return SimpleNamespace(returncode=0, stdout=f"{output}\n")
+
+    monkeypatch.setattr(host, "checked_paths", lambda _: None)
+    monkeypatch.setattr(service, "uses_systemd", lambda _: True)
+    monkeypatch.setattr(service, "running_pid", lambda _: None)
+    monkeypatch.setattr(service, "systemctl", systemctl)
+    monkeypatch.setattr(service.replaced_units, "replaced_units", list)
+    answer = ctl("stop")
+    assert answer.status == status
+    assert text in answer.out + answer.err
