@@ -19,8 +19,9 @@ from pathlib import Path
 
 from clusterd.admission.admission import CHECK_INTERVAL, Admission
 from clusterd.admission.device_votes import DeviceVotes
+from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, from_wire
 from clusterd.config.schema import ClusterConfig
-from clusterd.control.codes import DEFAULT_SOCKET, EXIT_STATUS
+from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
 from clusterd.handlers.certificate_paths import AUTHORITY
 from clusterd.handlers.problems import backup_problem, certificate_problem, disk_problem
@@ -174,17 +175,18 @@ class PeriodicTasks:
             self._log.warning(f"certificates: cannot run clusterctl updatecerts: {error}")
             return
         try:
-            problem = await asyncio.wait_for(_wait(self._loop, process), _RENEWAL_TIMEOUT)
+            failure = await asyncio.wait_for(_wait(self._loop, process), _RENEWAL_TIMEOUT)
         except TimeoutError:
-            problem = f"no result within {_RENEWAL_TIMEOUT:.0f} s"
+            failure = Failed(f"no result within {_RENEWAL_TIMEOUT:.0f} s")
         finally:
             if process.poll() is None:
                 process.kill()
                 process.wait()
-        if process.returncode == EXIT_STATUS["NO_QUORUM"]:  # reported anyway, and often over in a second
+        # A lack of quorum or of disks is reported anyway, and is often over in a second.
+        if failure is not None and (failure.temporary or isinstance(failure, OutcomeUnknown)):
             self._renew_at = min(self._renew_at, self._loop.time() + RENEWAL_DELAY)
             return
-        me = self._config().me
+        me, problem = self._config().me, "" if failure is None else failure.message
         self._report("certificates", certificate_problem(me, self._config().name_of(me), problem) if problem else None)
         if problem:
             self._log.warning(f"certificates: renewal failed: {problem}")
@@ -209,8 +211,8 @@ def _set(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
-async def _wait(loop: asyncio.AbstractEventLoop, process: subprocess.Popen[bytes]) -> str:
-    """Wait for a process and return the message of its error, or "" if it was successful."""
+async def _wait(loop: asyncio.AbstractEventLoop, process: subprocess.Popen[bytes]) -> ClientError | None:
+    """Wait for a process and return its error, or None if it was successful."""
     descriptor = kernel.open_process(process.pid)
     ended: asyncio.Future[None] = loop.create_future()
     loop.add_reader(descriptor, _set, ended)
@@ -221,7 +223,7 @@ async def _wait(loop: asyncio.AbstractEventLoop, process: subprocess.Popen[bytes
         os.close(descriptor)
     answer, errors = process.communicate()  # a line each, which fits into a pipe's buffer
     if not process.returncode:
-        return ""
+        return None
     with contextlib.suppress(ValueError, TypeError, LookupError):
-        return str(json.loads(answer)["error"]["message"])
-    return errors[-1000:].decode("utf-8", "replace").strip() or f"exit status {process.returncode}"
+        return from_wire(json.loads(answer)["error"])
+    return Failed(errors[-1000:].decode("utf-8", "replace").strip() or f"exit status {process.returncode}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 import threading
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any, cast
 
 import pytest
 
+from clusterd.control.codes import EXIT_STATUS
 from clusterd.daemon import periodic
 from clusterd.host import interfaces
 from tests.clusterd.daemon.priority import ORDINARY, realtime_priority
@@ -94,13 +96,19 @@ async def test_a_failed_renewal_is_repeated_soon(monkeypatch: pytest.MonkeyPatch
         seen.close()
 
 
-async def test_a_renewal_waits_for_quorum(monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.parametrize(("code", "details"), [("NO_QUORUM", {}), ("OUTCOME_UNKNOWN", {}), ("LIMIT", {"errno": "EIO"})])
+async def test_a_renewal_waits_for_quorum_and_disks(monkeypatch: pytest.MonkeyPatch, code: str, details: Any):
     """A failover takes a second. Its failed renewal must not be shown as a problem of the certificates afterwards."""
-    results = iter([4, 4, 0])
+    results, line = (
+        iter([EXIT_STATUS[code]] * 2 + [0]),
+        json.dumps({"error": {"code": code, "message": "x", **details}}),
+    )
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
     monkeypatch.setattr(
-        periodic, "_start", lambda _: subprocess.Popen(["sh", "-c", f"exit {next(results)}"], stderr=subprocess.PIPE)
+        periodic,
+        "_start",
+        lambda _: subprocess.Popen(["sh", "-c", f'echo "$0"; exit {next(results)}', line], stdout=subprocess.PIPE),
     )
     reports: list[Any] = []
     seen = started([], certificates=True)
