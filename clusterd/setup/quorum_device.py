@@ -243,6 +243,7 @@ def set_up(
                 client.remove(FORMER_PATH)
         elif renewed := renew_key(client):
             report(f"created {renewed}")
+        _wait_for_votes(client)  # the arbiter's first record follows the key
     except ClientError as error:
         warn(f"the arbiter is set up, but {error.message}; run `clusterctl status`")
 

@@ -365,3 +365,22 @@ def test_a_removed_nodes_key_is_replaced(ctl: Ctl, arbiter: ServedNode, monkeypa
 
     monkeypatch.setattr(arbiter_enrollment, "enroll", fails)
     assert ctl("updatecerts").status == 1
+
+
+def test_setup_ends_with_the_settled_prediction(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The arbiter stores nothing before the last step, so its first record comes a moment after it."""
+    status, obstacles = arbiter.backend.status, []
+    confirm = quorum_device.change_device_votes
+
+    def predicting() -> Any:
+        obstacle = obstacles.pop() if obstacles else "votes"
+        return {**status(), "tolerance": {"count": 0, "obstacle": obstacle, "concerns": []}}
+
+    def last_step(*arguments: Any) -> None:
+        confirm(*arguments)
+        obstacles[:] = ["no_record"] * 2
+
+    arbiter.backend.status = predicting
+    monkeypatch.setattr(quorum_device, "change_device_votes", last_step)
+    monkeypatch.setattr(quorum_device, "renew_key", lambda _: None)
+    assert (ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status, obstacles) == (0, [])
