@@ -35,6 +35,8 @@ def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: s
     except ClientError as error:
         text = f"{target}: the new backup is unusable, and was deleted: {error.message}"
         raise Failed(text, "older backups were kept; check that disk, or back up to another one") from None
+    except OSError as error:  # it names a temporary file, or none
+        raise OSError(error.errno, error.strerror, str(target)) from None
     finally:
         for left in (unchecked, unchecked.with_name(f"{unchecked.name}.new")):
             if os.path.lexists(left):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -154,3 +156,9 @@ def test_files_of_another_cluster_need_an_option(present: Ctl, node: ServedNode,
     assert present("fs", "cat", "a").out == "2"
     assert present(*backup, "--other-cluster").status == 0
     assert present("fs", "cat", "a").out == "1"
+
+
+def test_a_full_disk_is_named(present: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saving, "write_durably", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    run = present("backup", str(tmp_path / "new.age"), "--key", PUBLIC)
+    assert f"{tmp_path}/new.age: No space left on device" in run.err
