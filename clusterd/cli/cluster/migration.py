@@ -41,7 +41,9 @@ def _run(context: CommandContext) -> int:
     target, dry_run = drive.COROSYNC if context["undo"] else drive.CLUSTERD, bool(context["dry-run"])
     with findings.attempt():
         _lock = None if dry_run else resume.lock_host_files(place)  # held until this process exits
-    prepared = drive.prepare(place, target, context["without"] or (), findings, steps)
+    prepared = drive.prepare(
+        place, target, context["without"] or (), findings, steps, is_interactive() and not context["yes"]
+    )
     for conversion in findings.conversions:
         context.print_note(printable(str(conversion)))
     unchecked = _rehearse(context, *prepared, findings) if prepared and dry_run else []
@@ -64,6 +66,8 @@ def _run(context: CommandContext) -> int:
     if not changeover.is_cleared() and not changeover.interrupted:
         text = "Resources and guests keep running, but nothing manages them meanwhile"
         confirm(f"{plan}. {text}. Continue? (yes/no)", context["yes"])
+    if not changeover.lockstep.has_key:
+        drive.agree_on_key(changeover, reports, lambda names: _announce_key(context, names), _compare)
     try:
         drive.run(changeover, reports, lambda waiting: _announce(context, target, waiting))
     except BaseException:
@@ -86,6 +90,16 @@ def _rehearse(context: CommandContext, changeover: HostChangeover, reports: Chan
         text = f"To compare this host with the others, run the same there within {_WAIT_AT_TERMINAL:.0f} s"
         context.print_note(f"{text}; Ctrl-C skips that.")
     return drive.rehearse(changeover, reports, findings, _WAIT_AT_TERMINAL if patient else _WAIT)
+
+
+def _announce_key(context: CommandContext, names: list[str]) -> None:
+    again = "if it shows a fingerprint already, answer no and start it again"
+    context.print_note(f"waiting for {', '.join(names)}: run `clusterctl import` there; {again}")
+
+
+def _compare(fingerprint: str) -> None:
+    question = "If another node shows a different one, answer no on all nodes.\nIs it the same on every node? (yes/no)"
+    confirm(f"The fingerprint of the new key is\n\n    {fingerprint}\n\n{question}", False)
 
 
 def _announce(context: CommandContext, target: Stack, waiting: Waiting) -> None:

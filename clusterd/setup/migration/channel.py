@@ -20,6 +20,7 @@ from clusterd.client import Failed
 from clusterd.config.schema import ClusterConfig
 from clusterd.host import resolver
 from clusterd.setup.addresses import resolve_address
+from clusterd.setup.migration.key_agreement import OFFER, KeyAgreement
 from clusterd.setup.migration.lockstep import MAX_MESSAGE, Lockstep
 from transport.ids import FIRST_PORT, MAX_LINKS, LinkId, NodeId
 
@@ -58,16 +59,17 @@ class Channel:
             self._sockets[family] = _bind("::" if family == socket.AF_INET6 else "", self.port)
 
     @contextlib.contextmanager
-    def exchange_reports(self, lockstep: Lockstep) -> Iterator[None]:
+    def exchange_reports(self, lockstep: Lockstep, agreement: KeyAgreement | None = None) -> Iterator[None]:
         """Exchange reports on a separate thread until the context exits.
 
         Some steps take long. Meanwhile, the other nodes must learn that this one has completed the previous stage.
+        agreement: exchange its messages instead of the reports.
         """
-        stop = threading.Event()
+        stop, self.other_key = threading.Event(), frozenset()
 
         def run() -> None:
             while not stop.is_set():
-                self._exchange(lockstep)
+                self._exchange(lockstep, agreement or lockstep)
 
         thread = threading.Thread(target=run, daemon=True)
         thread.start()
@@ -83,21 +85,22 @@ class Channel:
         """Return the nodes that have sent messages, but none for this long."""
         return {node for node, heard in self._heard.items() if time.monotonic() - heard > seconds}
 
-    def _exchange(self, lockstep: Lockstep) -> None:
+    def _exchange(self, lockstep: Lockstep, party: Lockstep | KeyAgreement) -> None:
         """Send this node's report to all others, and receive theirs for a moment."""
         for node, addresses in self._peers.items():
             for ip in addresses:
                 with contextlib.suppress(OSError):  # the link is down
-                    self._sockets[_family(ip)].sendto(lockstep.encode(node), _socket_address(ip, self.port))
+                    self._sockets[_family(ip)].sendto(party.encode(node), _socket_address(ip, self.port))
         deadline = time.monotonic() + _INTERVAL
         while (left := deadline - time.monotonic()) > 0:
             for ready in select.select([*self._sockets.values()], [], [], left)[0]:
                 with contextlib.suppress(OSError):
                     data, (ip, port, *_) = ready.recvfrom(MAX_MESSAGE)
-                    lockstep.receive(data)
+                    party.receive(data)
                     senders = {node for node, addresses in self._peers.items() if ip in addresses and port == self.port}
                     self._heard.update(dict.fromkeys(senders, time.monotonic()))
-                    self.other_key = self.other_key - senders if lockstep.is_signed(data) else self.other_key | senders
+                    fits = data.startswith(OFFER) or lockstep.is_signed(data)
+                    self.other_key = self.other_key - senders if fits else self.other_key | senders
 
 
 def hold_ports(config: ClusterConfig, own: Mapping[LinkId, str], held: Collection[LinkId] = ()) -> contextlib.ExitStack:

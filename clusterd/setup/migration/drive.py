@@ -13,15 +13,18 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
+from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
 from clusterd.setup import create
 from clusterd.setup.migration import channel, host_checks, old_config, progress, to_clusterd, to_corosync
 from clusterd.setup.migration.channel import Channel
 from clusterd.setup.migration.findings import Findings
 from clusterd.setup.migration.host_steps import HostChangeover, Reporter
-from clusterd.setup.migration.lockstep import RUN, Lockstep, Stack
+from clusterd.setup.migration.key_agreement import KeyAgreement
+from clusterd.setup.migration.lockstep import NO_KEY, RUN, Lockstep, Stack
 from clusterd.state.node_paths import NodePaths
 from transport.ids import NodeId
+from transport.io.files import write_durably
 
 CLUSTERD: Stack = "clusterd"
 COROSYNC: Stack = "corosync"
@@ -31,6 +34,7 @@ _PATIENCE = 3.0
 """Seconds to wait at one stage before the user is told why."""
 _DEADLINE = 900.0
 """Seconds to wait at one stage. Pacemaker and the resource managers may take minutes to stop."""
+_TOGETHER = "nothing was changed; run the command on all nodes at the same time"
 _QUOTED = 300
 """Characters of a problem that a dry run sends to the other nodes."""
 
@@ -55,7 +59,12 @@ class Waiting:
 
 
 def prepare(
-    place: NodePaths, target: Stack, without: Collection[str], findings: Findings, reporter: Reporter
+    place: NodePaths,
+    target: Stack,
+    without: Collection[str],
+    findings: Findings,
+    reporter: Reporter,
+    can_ask: bool = False,
 ) -> tuple[HostChangeover, Channel] | None:
     """Try everything that the changeover needs on this host, without changing anything.
 
@@ -63,6 +72,7 @@ def prepare(
     are added to `findings`. Raises Conflict if there is no such cluster, and UsageError.
 
     without: names of nodes that are switched off.
+    can_ask: True if an operator can compare a fingerprint. Then a cluster without a key is left to `agree_on_key`.
     """
     present, last = _read_state(place, target)
     cleared = last is not None and last.target == target and last.cleared
@@ -75,8 +85,13 @@ def prepare(
         config = old_config.try_conversion(source.read_bytes(), {}, findings)
         if target == COROSYNC:  # the conversions are those of the import
             findings.conversions, findings.warnings = [], []
+    is_new = target == CLUSTERD and present is None and (last is None or last.finished)
     with findings.attempt():
-        secret = old_config.read_key(source)
+        if is_new and (can_ask or (config is not None and len(config.votes) == 1)) and old_config.needs_new_key(source):
+            secret = NO_KEY
+            findings.warn(f"the cluster has no key, so the import will create {old_config.AUTHKEY} on all nodes")
+        else:
+            secret = old_config.read_key(source)
     if not cleared:
         host_checks.check_programs(findings)
         (to_clusterd if target == CLUSTERD else to_corosync).check_host(place, findings)
@@ -88,7 +103,7 @@ def prepare(
     addresses = channel.find_addresses(config)
     own = addresses.pop(config.me)
     peers = {node: list(found.values()) for node, found in addresses.items() if node not in absent}
-    lockstep = Lockstep(config.me, peers, secret or b"", target, os.urandom(RUN // 2).hex())
+    lockstep = Lockstep(config.me, peers, secret or NO_KEY, target, os.urandom(RUN // 2).hex())
     kind = to_clusterd.ToClusterd if target == CLUSTERD else to_corosync.ToCorosync
     with findings.attempt():
         changeover = kind(place, lockstep, config, own, absent, reporter)
@@ -137,13 +152,52 @@ def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, s
             time.sleep(_POLL)
     name = changeover.config.name_of
     for node in sorted(reports.other_key - lockstep.reports.keys()):
-        findings.refuse(Conflict(f"{name(node)} has another key than this host", "copy one node's key to the others"))
+        differs = Conflict(f"{name(node)} has another key than this host", "copy one node's key to the others")
+        findings.refuse(differs if lockstep.has_key else _refuse_new_key(changeover, node))
     for node, report in sorted(lockstep.reports.items()):
         if report.facts.get("problem"):
             findings.refuse(Failed(f"on {name(node)}: {report.facts['problem']}", "see the command's output there"))
     lockstep.reports = {node: one for node, one in lockstep.reports.items() if one.target == lockstep.target}
     changeover.find_differences(findings)
     return [name(node) for node in sorted(others - lockstep.reports.keys())]
+
+
+def agree_on_key(
+    changeover: HostChangeover, reports: Channel, announce: Callable[[list[str]], None], compare: Callable[[str], None]
+) -> None:
+    """Give a cluster without a key one, together with the other nodes. Raises ClientError and OSError.
+
+    announce: receives the names of the nodes that have not answered, if this takes longer.
+    compare:  receives the fingerprint, and raises ClientError unless the operator has seen the same on all nodes.
+    """
+    lockstep, name = changeover.lockstep, changeover.config.name_of
+    others, since, known = changeover.expected - {lockstep.me}, time.monotonic(), None
+    agreement = KeyAgreement(lockstep.me, others, os.urandom(authkey.IDENTITY), os.urandom(authkey.NEW_KEY))
+    with reports.exchange_reports(lockstep, agreement):
+        while missing := agreement.missing():
+            if with_key := reports.other_key.intersection(missing):
+                raise _refuse_new_key(changeover, min(with_key))
+            names = [name(node) for node in missing]
+            if time.monotonic() - since > _DEADLINE:
+                raise Timeout(f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {', '.join(names)}", _TOGETHER)
+            if missing != known and time.monotonic() - since > _PATIENCE:
+                announce(names)
+                known = missing
+            time.sleep(_POLL)
+        key, fingerprint = agreement.result()
+        if others:
+            compare(fingerprint)
+    write_durably(old_config.AUTHKEY, key)
+    lockstep.set_secret(key)
+    changeover.report(f"created {old_config.AUTHKEY}")
+
+
+def _refuse_new_key(changeover: HostChangeover, node: NodeId) -> Conflict:
+    """Return the error for a node that has a key, which this host lacks."""
+    address = next(iter(changeover.config.transport.nodes[node].addresses.values()))
+    copy = old_config.describe_copy(old_config.AUTHKEY, f"[{address}]" if ":" in address else address)
+    text = f"{changeover.config.name_of(node)} has {old_config.AUTHKEY}, but this host does not"
+    return Conflict(text, f"{copy}; or end the command there, delete that file, and run the command on all nodes")
 
 
 def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waiting], None]) -> None:
@@ -153,6 +207,7 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
     """
     lockstep, name = changeover.lockstep, changeover.config.name_of
     stage, since, known = lockstep.stage, time.monotonic(), None
+    assert lockstep.has_key
     changeover.commit_facts()
     with reports.exchange_reports(lockstep):
         for missing in changeover.run():
@@ -178,4 +233,4 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
                 text = f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {awaited}"
                 if changeover.begun:
                     raise OutcomeUnknown(text, progress.describe_incomplete(lockstep.target))
-                raise Timeout(text, "nothing was changed; run the command on all nodes at the same time")
+                raise Timeout(text, _TOGETHER)

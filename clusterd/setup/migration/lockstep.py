@@ -12,12 +12,14 @@ the old one:
   new reports from all nodes, and therefore a new run on each of them, in which it stops the stack that it has started.
 
 This holds wherever a command is killed, because a report states a lasting fact. A lost or late message can only make
-the others wait. The reports are signed with a key derived from corosync's authkey, which all nodes have. A report
-counts only if it quotes the random number of the receiver's run, so recorded messages of an earlier attempt are void.
+the others wait. The reports are signed with a key derived from corosync's authkey, which all nodes have or
+have agreed on (key_agreement.py). A report counts only if it quotes the random number of the receiver's run, so
+recorded messages of an earlier attempt are void.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import hmac
 import json
@@ -32,7 +34,10 @@ Stack = Literal["clusterd", "corosync"]
 MAX_MESSAGE = 4096  # bytes
 RUN = 16
 """Length of the number that identifies a run, in hex digits."""
+NO_KEY = b""
+"""The secret of a cluster that has no key yet. Anyone can sign with it, so it serves only for a dry run."""
 _MAC = 32
+_TEXTS = ("version", "config", "host", "problem")  # the facts that a dry run uses
 
 
 class Stage(IntEnum):
@@ -75,7 +80,7 @@ class Lockstep:
     never modified.
 
     others: the other nodes' ids.
-    secret: content of corosync's authkey.
+    secret: content of corosync's authkey, or NO_KEY.
     run:    a random number with RUN hex digits.
     """
 
@@ -87,10 +92,15 @@ class Lockstep:
         self.reports: Mapping[NodeId, Report] = {}
         """The latest report of each node that has replied to this run."""
         self._others = sorted(others)
-        self._key = hmac.digest(secret, b"clusterd import", hashlib.sha256)
+        self.set_secret(secret)
         self._run = run
         self._number = 0
         self._runs: dict[NodeId, str] = {}  # the latest run of each node, which has to be quoted
+
+    def set_secret(self, secret: bytes) -> None:
+        """Use this key. Call this before the first report."""
+        self.has_key = secret != NO_KEY
+        self._key = hmac.digest(secret, b"clusterd import", hashlib.sha256)
 
     def encode(self, receiver: NodeId) -> bytes:
         """Return this node's report for another node."""
@@ -116,15 +126,19 @@ class Lockstep:
 
     def receive(self, data: bytes) -> None:
         """Record another node's report. Ignore messages that are invalid, outdated or not for this run."""
-        if not self.is_signed(data):
-            return
-        fields = json.loads(data[_MAC:])  # a signed message is one of `encode`
+        if self.is_signed(data):
+            with contextlib.suppress(ValueError, KeyError, TypeError, RecursionError):  # possible with NO_KEY
+                self._record(json.loads(data[_MAC:]))
+
+    def _record(self, fields: Mapping[str, Any]) -> None:
         sender = fields["from"]
         if fields["to"] != self.me or sender not in self._others:
             return
         report = Report(
             fields["run"], fields["number"], fields["target"], Stage(fields["stage"]), dict(fields["facts"])
         )
+        if not all(isinstance(text, str) for text in (report.run, *(report.facts.get(name, "") for name in _TEXTS))):
+            return
         last = self.reports.get(sender)
         if last is not None and last.run == report.run and last.number >= report.number:
             return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
 import socket
 import stat
@@ -119,12 +120,27 @@ def read_key(config: Path) -> bytes:
         return inline + b"\0"
     path = Path(file) if file else AUTHKEY
     if not path.exists():
-        hint = f"copy it from another node; if none has it, create it on one with corosync-keygen -k {path}"
+        hint = f"{describe_copy(path)}; if none has it, create it first on one with corosync-keygen -k {path}"
+        if needs_new_key(config):
+            hint += "; or run this command at a terminal and without --yes, so that the nodes agree on a key"
         raise Failed(f"{path} does not exist, but the nodes need it to recognize each other", hint)
     try:
         return authkey.read_authkey(path)
     except authkey.KeyFileError as error:
         raise Failed(str(error)) from None
+
+
+def describe_copy(key: Path, source: str = "NODE") -> str:
+    """Return how this host gets another node's key, with its permissions."""
+    return f"copy it from another node with scp -p root@{source}:{key} {key}"
+
+
+def needs_new_key(config: Path) -> bool:
+    """Return True if corosync runs without a key, and this host has none."""
+    totem = parse(config.read_bytes(), []).merged("totem")
+    names = ("keyfile", "key", "secauth", "crypto_cipher", "crypto_hash")
+    is_plain = all(amend.last_value(totem, name) in ("", "none", "off", "no", "0") for name in names)
+    return is_plain and not os.path.lexists(AUTHKEY)
 
 
 def is_package_default() -> bool:

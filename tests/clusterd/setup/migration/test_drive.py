@@ -34,6 +34,7 @@ from clusterd.setup.migration import (
 )
 from clusterd.setup.migration.findings import Findings
 from clusterd.setup.migration.host_steps import HostChangeover
+from clusterd.setup.migration.key_agreement import KeyAgreement
 from clusterd.setup.migration.lockstep import Report, Stack, Stage
 from clusterd.setup.processes import replaced_units, service
 from clusterd.state import last_config
@@ -396,3 +397,33 @@ def test_a_continued_import_starts_the_other_services(host: OldHost, monkeypatch
     monkeypatch.setattr(programs, "start_sockets", MagicMock())
     changeover.start_stack()
     start.assert_called_once()
+
+
+@pytest.mark.parametrize(
+    "can_ask, crypto, problem", [(True, b"none", ""), (False, b"none", "at a terminal"), (True, b"sha256", "scp -p")]
+)
+def test_only_an_operator_gives_a_key_to_a_cluster_without_one(
+    host: OldHost, can_ask: bool, crypto: bytes, problem: str
+) -> None:
+    old_config.AUTHKEY.unlink()
+    configure(b"crypto_hash: none", b"crypto_hash: " + crypto)
+    drive.prepare(host.place, "clusterd", (), findings := Findings(), Steps(), can_ask)
+    assert problem in describe(findings) and bool(findings.problems) == bool(problem)
+    assert not old_config.AUTHKEY.exists()
+
+
+@pytest.mark.parametrize("outcome", ["confirmed", "denied", "other key"])
+def test_a_new_key_is_stored_only_after_its_fingerprint_is_confirmed(host: OldHost, outcome: str) -> None:
+    changeover = prepare(host)[1]
+    old_config.AUTHKEY.unlink()
+
+    def exchange(lockstep: object, agreement: KeyAgreement) -> contextlib.nullcontext[None]:
+        if outcome != "other key":
+            agreement.receive(KeyAgreement(2, [1], b"2" * 32, b"").encode(1))
+        return contextlib.nullcontext()
+
+    reports = MagicMock(exchange_reports=exchange, other_key=frozenset({2}))
+    compare = MagicMock(side_effect=Failed("not confirmed") if outcome == "denied" else None)
+    with contextlib.nullcontext() if outcome == "confirmed" else pytest.raises(ClientError):
+        drive.agree_on_key(changeover, reports, print, compare)
+    assert old_config.AUTHKEY.exists() == (outcome == "confirmed")

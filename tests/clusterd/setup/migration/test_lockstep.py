@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hmac
+import json
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -9,7 +11,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from clusterd.setup.migration.changeover import Changeover
-from clusterd.setup.migration.lockstep import RUN, Lockstep, Stack, Stage
+from clusterd.setup.migration.lockstep import NO_KEY, RUN, Lockstep, Stack, Stage
 from transport.ids import NodeId
 
 NODES = (1, 2, 3)
@@ -200,3 +202,14 @@ def test_messages_without_a_valid_signature_are_ignored(data: bytes) -> None:
     exchange(one, stranger)
     one.receive(data)
     assert one.reports == {}
+
+
+@pytest.mark.parametrize("change", [{"stage": 9}, {"from": []}, {"facts": 1}, {"facts": {"host": 1}}, {"run": 1}])
+def test_a_dry_run_without_a_key_ignores_invalid_reports(change: dict[str, object]) -> None:
+    """Anyone can sign them."""
+    node = Lockstep(1, [2], NO_KEY, "clusterd", "a")
+    fields = {"from": 2, "to": 1, "run": "b", "quoted": "a", "number": 1, "target": "clusterd", "stage": 0, "facts": {}}
+    for sent in (fields | change, fields):
+        text = json.dumps(sent).encode()
+        node.receive(hmac.digest(node._key, text, "sha256") + text)
+        assert bool(node.reports) == (sent == fields)
