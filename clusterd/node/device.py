@@ -39,7 +39,7 @@ class NodeDevice(Service):
         self._events: deque[ShellRequest] = deque()
         self._context = context
         self._votequorum, self._replica = context.votequorum, context.replica
-        self._away = False
+        self._away = self._removed = False
         self._change: ConfigurationChange | None = None
         self._store_vote: tuple[DeviceVote, object] | None = None  # the vote that the store has received
         self._published: tuple[VoteChanged, bool] | None = None  # the facts in this node's ArbiterView
@@ -48,9 +48,13 @@ class NodeDevice(Service):
     # -- input from the node ---------------------------------------------------------------------------------
 
     def on_config(self, config: ClusterConfig, now: float) -> None:
-        """Apply a new configuration."""
+        """Apply a new configuration. It lists this node."""
+        self._removed = False
+        self._update_client(config, now)
+
+    def _update_client(self, config: ClusterConfig, now: float) -> None:
         self._replica.set_device(config.device is not None, now)
-        if config.device is None or self._away:
+        if config.device is None or self._away or self._removed:
             self.close(now)
             return
         context, totem = self._context, config.transport.totem
@@ -76,6 +80,8 @@ class NodeDevice(Service):
             self.client.set_membership(self._change.ring_id, self._change.members, stores, now)
 
     def on_verdict(self, verdict: Verdict, now: float) -> None:
+        if self._removed and verdict.quorate:
+            self.on_config(self._context.active_config.config, now)
         if self.client is not None:
             configured = self._context.active_config.config.votes
             self.client.set_quorum(verdict.quorate, verdict.members, list(configured), now)
@@ -83,9 +89,20 @@ class NodeDevice(Service):
     def set_away(self, away: bool, now: float) -> None:
         """Set whether this node gives way (give_way.py). It then has no connection, so no arbiter can choose it."""
         self._away = away
+        self._update_connection(now)
+
+    def on_removal(self, now: float) -> None:
+        """Leave the arbiter until this node is listed again, or belongs to a majority that ignores its removal.
+
+        A corosync-qnetd gives no new vote to anybody while a client has another nodelist than the others.
+        """
+        self._removed = not self._votequorum.quorate(now)
+        self._update_connection(now)
+
+    def _update_connection(self, now: float) -> None:
         had_client = self.client is not None
-        self.on_config(self._context.active_config.config, now)
-        if away and had_client:  # or the barrier of the next ring would wait for a vote
+        self._update_client(self._context.active_config.config, now)
+        if had_client and self.client is None:  # or the barrier of the next ring would wait for a vote
             self._votequorum.set_device(registered=True, alive=False, cast=False, name=NAME, ring_id=NO_RING, now=now)
 
     def close(self, now: float) -> None:

@@ -332,6 +332,8 @@ class Router:
                 self._drain(CONFIG, now)
             elif isinstance(event, RemovalNotice):
                 self.votequorum.on_removal(now)
+                self._drain(QUORUM, now)
+                self.device.on_removal(now)
             elif isinstance(event, Persist) and self.endpoint.running and not self.endpoint.srp.reserved:
                 self.give_way.on_ring_numbers_used_up(now)
             self._events.append(event)

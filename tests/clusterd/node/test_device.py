@@ -228,3 +228,40 @@ def test_a_corosync_qnetd_chooses_one_half(nodes: int) -> None:
         cluster.run(0.02)
         assert len({cluster.hosts[n].node.votequorum.status().verdict.ring_id for n in cluster.quorate()}) <= 1
     assert cluster.writable() == list(range(1, half + 1))
+
+
+def change(cluster: ArbitratedCluster, text: bytes) -> None:
+    cluster.run_action(1, lambda: cluster.hosts[1].node.change_config(text, cluster.now))
+    cluster.run(2.0)
+
+
+def with_a_removed_node() -> ArbitratedCluster:
+    """Return nodes 1 and 2 with a corosync-qnetd. Node 3 was removed while it was off, and is running again."""
+    cluster = ArbitratedCluster(3, votes=0, foreign=True)
+    cluster.run(2.0)
+    cluster.kill(3)
+    cluster.run(1.0)
+    change(cluster, config_text(2, version=2, extra=device_section(0)))
+    change(cluster, config_text(2, version=3, extra=device_section(1)))
+    cluster.boot(3)
+    cluster.run(3.0)
+    return cluster
+
+
+@pytest.mark.full
+def test_a_removed_node_does_not_block_a_corosync_qnetd() -> None:
+    """Such an arbiter gives no new vote while its clients have different nodelists."""
+    cluster = with_a_removed_node()
+    cluster.kill(2)
+    cluster.run(2.0)
+    assert cluster.writable() == [1]
+
+
+@pytest.mark.full
+def test_a_removed_node_that_is_listed_again_returns_to_the_arbiter() -> None:
+    cluster = with_a_removed_node()
+    assert cluster.hosts[3].node.device.client is None
+    change(cluster, config_text(2, version=4, extra=device_section(0)))
+    change(cluster, config_text(3, version=5, extra=device_section(0)))
+    cluster.run(10.0)
+    assert cluster.hosts[3].node.device.client is not None
