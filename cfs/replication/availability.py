@@ -9,6 +9,7 @@ from cfs.events import StoreSettings, StoreStatus
 from cfs.replication.leader_choice import name_nodes
 from cfs.replication.local_store import LocalStore
 from cfs.replication.messages import Health
+from cfs.replication.primary import has_majority
 from cfs.replication.ring_session import RingSession
 from transport.errors import NoQuorum, Refused
 from transport.ids import NodeId
@@ -123,7 +124,10 @@ class Availability:
         primary, store, opened = self.session.primary, self.store, self.open
         state, log, choice = store.state, store.log, primary.choice
         refusal = self.write_refusal()
-        data_set = log.data_sets(store.committed)[0]
+        data_sets = log.data_sets(store.committed)
+        data_set = data_sets[0]
+        # The half that the arbiter voted for is a majority once enough of the other half has been removed.
+        has_become_majority = primary.witnessed and has_majority(primary.holders, data_sets)
         holders = [n for n, claim in primary.claims.items() if claim >= state.index] if opened else [self.me]
         unreadable = store.read_refusal()
         return StoreStatus(
@@ -140,8 +144,8 @@ class Availability:
             readable=not unreadable,
             unreadable=unreadable,
             epoch=str(primary.ring if opened else log.end.epoch),
-            kind=primary.kind if opened else None,
-            held_only_by=primary.only_holders if opened else (),
+            kind=None if not opened else "majority" if has_become_majority else primary.kind,
+            held_only_by=primary.only_holders if opened and not has_become_majority else (),
             data_set=dict(data_set.votes),
             learners=tuple(n for n in primary.members if n not in data_set.votes or n not in primary.ready),
             era=log.era,

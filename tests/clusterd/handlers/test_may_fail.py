@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -10,7 +11,7 @@ from clusterd.control.responses.status import Status
 from clusterd.handlers.cluster_problems import SETTLING_TIME
 from clusterd.node import arbiter_view
 from quorum.device import extension
-from tests.clusterd.arbitrated import ArbitratedCluster
+from tests.clusterd.arbitrated import ArbitratedCluster, device_section
 from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster, config_text
 
@@ -118,6 +119,34 @@ def test_the_arbiter_is_useless_until_all_nodes_support_it() -> None:
         host.node.replica._wanted_level = host.node.replica._session.wanted_level = 1
     cluster.run(3.0)
     assert outlook(cluster) == ("None of them may fail: the files do not use the arbiter yet.", [], True)
+
+
+@pytest.mark.full
+def test_the_removal_of_a_dead_node_leaves_no_problem() -> None:
+    """The ring is still the one that the arbiter has recorded for half of the data. That half is now all of it."""
+    cluster = ArbitratedCluster(2)
+    cluster.run(3.0)
+    cluster.kill(2)
+    cluster.run(2.0)
+    assert status_of(cluster)["store"]["held_only_by"] == [1]
+    for version, votes in ((2, 1), (3, 0)):
+        text = config_text(1, version=version, extra=device_section(votes))
+        cluster.run_action(1, partial(cluster.hosts[1].node.change_config, text, cluster.now))
+        cluster.run(1.0)
+    status = status_of(cluster)
+    assert (status["problems"], status["store"]["kind"], status["store"]["held_only_by"]) == ([], "majority", [])
+
+
+@pytest.mark.full
+def test_a_node_that_returns_without_its_files_leaves_no_problem() -> None:
+    cluster = ArbitratedCluster(2)
+    cluster.run(3.0)
+    cluster.kill(2)
+    cluster.run(2.0)
+    cluster.boot(2, ring_seq=10_000)
+    cluster.run(5.0)
+    status = status_of(cluster)
+    assert (status["problems"], status["store"]["kind"], status["may_fail"]["nodes"]) == ([], "majority", [1, 2])
 
 
 @pytest.mark.parametrize("data", [b"", b"\xff" * 17, b"\x00" * 17 + b"\x01\x02"])
