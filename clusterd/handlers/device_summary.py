@@ -9,7 +9,7 @@ from clusterd.handlers.may_fail import describe_tolerance
 from clusterd.handlers.problems import error, warning
 from clusterd.handlers.wording import join_names
 from quorum.device.types import DEFAULT_PORT
-from transport.witness import EXPLANATIONS
+from transport.witness import EXPLANATIONS, Reason
 
 if TYPE_CHECKING:
     from clusterd.control.responses.device import QuorumDevice, WitnessInfo
@@ -115,7 +115,8 @@ def witness_problem(status: Status, repair_hint: str | None = None) -> Problem |
         return None
     if witness["reason"] == "no_record":
         fix = "start the other nodes; if they are lost for good, clusterctl recover"
-        return error(CHECK, None, missing_vote(status, device), fix, code="arbiter_record_missing")
+        text = f"the arbiter {EXPLANATIONS[Reason.NO_RECORD]}"
+        return error(CHECK, None, text, fix, code="arbiter_record_missing")
     if witness["reason"] != "no_holder":
         return None
     text = missing_vote(status, device)
@@ -137,7 +138,7 @@ def connection_problem(
     text = f"{name_of(me)} has {cause}"
     if device["state"] == "refused":
         return {**warning(CHECK, me, text, setup_command(device), code="arbiter_refuses"), "cause": cause}
-    fix = f"start clusterd-qnetd there, or repair the network to its TCP port {device['port']}"
+    fix = f"start clusterd-qnetd (or corosync-qnetd) there, or repair the network to its TCP port {device['port']}"
     return {**warning(CHECK, me, text, fix, code="arbiter_unreachable"), "cause": cause}
 
 

@@ -60,10 +60,8 @@ def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: b
         text = "Any one node may fail" if count == 1 else f"Any {number_word(count)} nodes may fail"
     elif not spare:
         text = "None of them may fail" if after_list else "No node may fail"
-    elif len(spare) == 1 or after_list:
-        text = f"Only {join_names(spare, ' or ')} may fail"
     else:
-        text = f"Only one of {join_names(spare)} may fail"
+        text = f"Only {join_names(spare, ' or ')} may fail"
     cause = describe_obstacle(status)
     if not cause or (after_list and not with_arbiter and status["tolerance"]["obstacle"] == "arbiter_unreached"):
         return f"{text}."

@@ -119,7 +119,7 @@ def check_reachable(client: Client, arbiter: Arbiter) -> float:
     if own := failed.get(OWN_ADDRESS):
         raise _on_a_node(arbiter, own)
     if failed:
-        hint = f"check the address, start clusterd-qnetd there, and open TCP port {arbiter.port} in its firewall"
+        hint = f"check the address, start the arbiter there, and open TCP port {arbiter.port} in its firewall"
         if set(failed) == {UNKNOWN_NAME}:
             hint = "use the address of the arbiter's host, or add its name to /etc/hosts on every node"
         raise Failed(f"{arbiter.host} cannot be reached from {_describe(failed, len(rows))}", hint)

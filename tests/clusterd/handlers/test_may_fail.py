@@ -41,7 +41,7 @@ def plain(votes: tuple[int, ...], quorum: str = "") -> MemoryCluster:
         ((1, 1), "two_node: 1", "Any one node may fail.", [1, 2]),
         ((1, 1), "auto_tie_breaker: 1", "Only n2 may fail.", [2]),
         ((1, 1, 1), "", "Any one node may fail.", [1, 2, 3]),
-        ((2, 1, 1), "", "Only one of n2 and n3 may fail.", [2, 3]),
+        ((2, 1, 1), "", "Only n2 or n3 may fail.", [2, 3]),
         ((1, 1, 1, 1, 1), "", "Any two nodes may fail.", [1, 2, 3, 4, 5]),
     ],
 )
