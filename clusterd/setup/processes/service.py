@@ -68,7 +68,7 @@ def start(place: NodePaths) -> Started:
         if done.returncode:
             raise Failed(f"systemd could not start clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
         # The cluster works without the other processes, and systemd restarts them if they fail.
-        systemctl("enable", "--now", *(f"{unit}.service" for unit in UNITS[1:] if _has_unit(unit)))
+        _run_companion_jobs("enable", "--now")
         replaced_units.start_enabled()
         return Started(True, _wait_for_reply(place, lambda: None))
     place.make_directories()  # a reboot deletes the socket's directory
@@ -88,8 +88,22 @@ def restart(place: NodePaths) -> Started:
     if done.returncode:
         raise Failed(f"systemd could not restart clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
     pid = _wait_for_reply(place, lambda: None)
-    systemctl("try-restart", *(f"{unit}.service" for unit in UNITS[1:]))
+    _run_companion_jobs("try-restart")
     return Started(True, pid)
+
+
+def _run_companion_jobs(*command: str) -> None:
+    """Run systemctl for the services other than the daemon. Wait at most COMPANIONS_PATIENCE longer for the mount.
+
+    The mount is not ready before the tree is readable, and that may need the operator's next command.
+    """
+    mount, *others = (f"{unit}.service" for unit in UNITS[1:])
+    systemctl(*command, "--no-block", mount)
+    if others := [unit for unit in others if _has_unit(unit.removesuffix(".service"))]:
+        systemctl(*command, *others)
+    deadline = time.monotonic() + COMPANIONS_PATIENCE
+    while systemctl("show", "--value", "--property=Job", mount).stdout.strip() and time.monotonic() < deadline:
+        time.sleep(0.05)
 
 
 def _start_daemon(place: NodePaths) -> int:

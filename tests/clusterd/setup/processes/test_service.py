@@ -1,4 +1,4 @@
-"""Stopping a daemon that was started manually."""
+"""Starting the services, and stopping a daemon that was started manually."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -71,3 +72,25 @@ def test_root_stops_only_processes_of_the_daemons_user(tmp_path: Path):
         with pytest.raises(Failed, match=f"process {process.pid}.*does not belong to the daemon's user"):
             service.stop(place)
         assert process.poll() is None
+
+
+@pytest.mark.parametrize("action", [service.start, service.restart])
+def test_mount_that_waits_for_the_tree_does_not_hold_up_the_command(
+    action: Callable[[NodePaths], object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a damaged store, the mount waits for most of a minute, and so would a `systemctl` that waits for it."""
+    calls: list[tuple[str, ...]] = []
+
+    def systemctl(*words: str) -> subprocess.CompletedProcess[str]:
+        calls.append(words)
+        return subprocess.CompletedProcess(words, 0, "17\n", "")
+
+    monkeypatch.setattr(service, "systemctl", systemctl)
+    monkeypatch.setattr(service, "uses_systemd", lambda _: True)
+    monkeypatch.setattr(service, "_has_unit", lambda _: True)
+    monkeypatch.setattr(service, "_wait_for_reply", lambda *_: 1)
+    monkeypatch.setattr(service, "replaced_units", SimpleNamespace(is_wanted=bool, start_enabled=bool))
+    monkeypatch.setattr(service, "COMPANIONS_PATIENCE", 0.01)
+    action(NodePaths(tmp_path / "corosync.conf", tmp_path, str(tmp_path / "socket")))
+    jobs = [words for words in calls if "clusterd-mount.service" in words and words[0] != "show"]
+    assert jobs and all("--no-block" in words for words in jobs)
