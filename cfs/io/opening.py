@@ -18,6 +18,7 @@ from cfs.log.disk_requests import ReplaceStore, StoreHealth, StoreImage
 from cfs.log.records import START, highest_level
 
 _UNKNOWN_AGE = "this store may be an older copy"
+_NOTHING_LEFT = "no file is readable: the tree will be empty"
 
 
 def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage]:
@@ -38,8 +39,8 @@ def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage
         generations.clean_up(root, None)
         traces = [name for name in ("CURRENT", "MARKER") if (root / name).exists()]  # valid or damaged
         text = f"the store is missing, but {traces[0]} shows that it existed" if traces else "no store yet"
-        loss = "no file is readable: the tree will be empty"
-        return None, marker, StoreImage(StoreHealth.MISSING, text, existed=bool(traces), loss=loss, partial=True)
+        image = StoreImage(StoreHealth.MISSING, text, existed=bool(traces), loss=_NOTHING_LEFT, partial=True)
+        return None, marker, image
     assert current is not None
     generations.clean_up(root, current)
     generation, image = _open_generation(root, current)
@@ -49,6 +50,7 @@ def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage
         if generation is not None:  # no log of this generation can ever reach the marker
             generation.close()
         text, loss = image.message or doubt, "; ".join(filter(None, (image.loss, doubt)))
+        loss = _NOTHING_LEFT if image.end == START else loss
         return None, marker, replace(image, health=StoreHealth.DAMAGED, message=text, loss=loss)
     if generation is None and not image.loss:
         return _repair(root, current, marker, image)

@@ -182,6 +182,35 @@ def test_no_damaged_file_is_a_dead_end(where: str, clean: bool, compacted: bool)
             raise AssertionError(f"{name} {damage}: {error}") from error
 
 
+def play_split(where: str, clean: bool, name: str, damage: str) -> None:
+    with ended_cluster(where, clean, compacted=True) as scene:
+        cluster = scene.cluster
+        for n in VICTIMS[where]:
+            if name in scene.files(n):
+                DAMAGES[damage](scene.find(n, name))
+        rest = cluster.nodes.keys() - {1}
+        cluster.partition({1}, rest)
+        scene.start()
+        undetectable = (name, damage, clean) == ("log/-1", "cut", False) and where != "one of three"
+        writers = {n for n in cluster.up if not cluster.put(n, f"split{n}").refused}
+        assert writers == rest if where == "one of three" else writers in (set(), {1} if len(rest) == 1 else rest)
+        for n in writers:
+            assert undetectable or scene.written.items() <= whole(cluster.replica(n).state).items()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("where", "clean"), list(product(list(VICTIMS)[1:], (True, False))))
+def test_no_damaged_file_lets_a_second_or_outdated_part_write(where: str, clean: bool) -> None:
+    """The nodes start in a split network, in which each of them reaches the arbiter (Q1, Q5 and S1)."""
+    with ended_cluster(where, clean, compacted=True) as scene:
+        names = scene.files(1)
+    for name, damage in product(names, DAMAGES):
+        try:
+            play_split(where, clean, name, damage)
+        except AssertionError as error:
+            raise AssertionError(f"{name} {damage}: {error}") from error
+
+
 @pytest.mark.parametrize(
     "case",
     [
@@ -274,3 +303,16 @@ def test_node_without_any_generation_recovers_to_an_empty_tree() -> None:
         scene.start()
         assert "the tree will be empty" in scene.recover()
         scene.write("after")
+
+
+def test_recovery_says_that_no_file_is_left_if_the_log_had_them_all() -> None:
+    with memory_folder() as folder:
+        scene = Scene(Cluster(1, 1, start=False, strict=False), folder)
+        start_on_files(scene.cluster, folder)
+        assert scene.cluster.run_until(scene.cluster.settled, 5.0)
+        scene.write("new")
+        scene.end(clean=False)
+        DAMAGES["empty"](scene.find(1, "log/-1"))
+        scene.start()
+        assert "the tree will be empty" in scene.recover()
+        scene.end(clean=False)
