@@ -121,7 +121,9 @@ def find_objection(me: NodeId, primary: Primary, store: LocalStore) -> str:
     choice = primary.choice
     lost = store.health is Health.LOST and not store.replacing
     if not has_good_copy(store) and not lost:
-        return f"this node's copy is not usable: {store.read_refusal() or 'it is being replaced'}"
+        best = best_copy(primary, me) if store.health is Health.FRESH and not is_resync_coming(primary) else None
+        other = "" if best is None else f": run the recovery on node {best}"
+        return f"this node's copy is not usable: {store.read_refusal() or 'it is being replaced'}{other}"
     if store.corrupt:
         return f"this node's copy is not usable: {store.trouble}. Restart clusterd to load it from disk"
     if choice is None:
@@ -244,7 +246,7 @@ def make_survey(
         outvoted=2 * votes_of(gone, data_set) + device.withholds_vote > total_votes(data_set),
         ahead=ahead,
         objection=find_objection(me, primary, store),
-        loss=store.loss or store.trouble,
+        loss="" if store.health is Health.FRESH else store.loss or store.trouble,
     )
 
 

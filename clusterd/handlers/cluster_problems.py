@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from asyncio import AbstractEventLoop, TimerHandle
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from cfs.node_status.service import STORE_STATE_KEY
@@ -104,7 +104,11 @@ class ClusterProblems:
         rows = self._node.endpoint.path_rows(self._now()) if offline else []
         paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
         found = problems.quorum_problems(status, paths)
-        shared = self._shared
+        if self._node.replica.missing_writes() and not self._node.replica.failed_disks:
+            found = [{**one, "fix": self._repair_hint()} if one["code"] == "store_read_only" else one for one in found]
+        shared = [*self._store_problems(status["quorum"]["members"]), *self._shared]
+        if status["cluster"].get("removed"):  # the arbiter is no longer this node's concern
+            shared = [one for one in shared if one["check"] != device_summary.CHECK]
         if problems.gives_way(status):  # that problem includes the failed disk
             shared = [one for one in shared if one["code"] != "disk_error"]
         if missing := device_summary.witness_problem(status, self._repair_hint()):
@@ -135,9 +139,6 @@ class ClusterProblems:
             if member != node.me and (value := node.node_status.get_value(member, problems.KEY)) is not None:
                 reports[member] = NodeReport.decode(value.data)
             reports.setdefault(member, NodeReport())
-            if (state := node.node_status.get_value(member, STORE_STATE_KEY)) is not None:
-                name, trouble = config.name_of(member), state.data.decode(errors="replace")
-                found.append(problems.store_problem(member, name, trouble, self._repair_hint()))
             if (reason := node.node_status.get_value(member, problems.FIREWALL_KEY)) is not None:
                 found.append(
                     problems.firewall_problem(member, config.name_of(member), reason.data.decode(errors="replace"))
@@ -169,6 +170,14 @@ class ClusterProblems:
             return f"To bring back what is readable: {hint[0].lower()}{hint[1:]}"
         return "The other nodes are restoring it: try again, or use one of them"
 
+    def _store_problems(self, members: list[int]) -> Iterator[Problem]:
+        """Yield the damaged stores and failed disks as they are now. A recovery must end its problem at once."""
+        node = self._node
+        for member in members or [node.me]:
+            if (state := node.node_status.get_value(member, STORE_STATE_KEY)) is not None:
+                name, trouble = node.active_config.config.name_of(member), state.data.decode(errors="replace")
+                yield problems.store_problem(member, name, trouble, self._repair_hint())
+
     def _repair_hint(self) -> str | None:
         """Return what an operator must do about damaged stores; None if the members restore them."""
         node, config = self._node, self._node.active_config.config
@@ -191,7 +200,8 @@ class ClusterProblems:
             found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
         device = device_status(self._node, self._unix_time)
         device = device if self._node.give_way.away_since is None else None  # it has no connection on purpose
-        if away := device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now())):
+        away = device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now()))
+        if away and (away["code"] != "arbiter_refuses" or self._node.replica.is_readable()):  # the key is in the tree
             found.append(away)
         if unwritable := device_summary.disk_problem(device):
             found.append(unwritable)

@@ -197,9 +197,11 @@ class NodeViews:
     def store(self) -> StoreInfo:
         status = self._node.replica.status()
         starving = status.state == "synced" and self._node.endpoint.srp.is_starving(self._now())
+        # After a crash, writes are accepted one disk write before reads. Callers wait for `writable`, and then read.
+        reason = STARVING if starving else status.reason or status.unreadable
         return {
             "state": "syncing" if starving else status.state,
-            "writable": status.writable and not starving,
+            "writable": status.writable and status.readable and not starving,
             "revision": status.revision,
             "digest": status.digest.hex(),
             "entries": status.entries,
@@ -207,7 +209,7 @@ class NodeViews:
             "durable_revision": status.durable_revision,
             "durable_on": list(status.durable_on),
             "durability": status.durability,
-            "reason": STARVING if starving else status.reason,
+            "reason": reason,
             "kind": status.kind,
             "held_only_by": list(status.held_only_by),
             "received": status.received,
