@@ -86,7 +86,7 @@ from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from clusterd.state import cluster_log_file
 from clusterd.state import files as statefiles
 from clusterd.state.cluster_log_file import ClusterLogFile
-from clusterd.state.damage import ENDED_SESSIONS, save_copies
+from clusterd.state.damage import ENDED_SESSIONS, mark_lost_store, save_copies
 from clusterd.state.files import StateFiles
 from clusterd.state.node_paths import NodePaths
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, StartTls
@@ -187,6 +187,8 @@ class Daemon:
             await loader.resolve_names(config)
         resolve = loader.resolve(config)
         options.state.mkdir(mode=0o750, parents=True, exist_ok=True)
+        if local is None:
+            mark_lost_store(options.state, self._files.identity)
         self._store = Store(options.state / "store")
         image = self._store.open()
         self.history = History(self._store.root / HISTORY, self._log)

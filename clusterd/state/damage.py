@@ -154,6 +154,19 @@ def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object
             os.close(lock)
 
 
+def mark_lost_store(state: Path, identity: bytes) -> None:
+    """Leave a trace of the store if its whole directory has disappeared since this node last ran. Raises OSError.
+
+    Call this before the store is opened. Without a trace, it would count as new, and a single node would begin an empty
+    tree. Joining, leaving and restoring remove the spare of the identity together with the store.
+    """
+    store = state / "store"
+    is_gone = not any((store / name).exists() for name in ("LOCK", "CURRENT", "MARKER"))
+    if is_gone and read_spare(state / IDENTITY) == identity:
+        store.mkdir(0o700, exist_ok=True)
+        write_durably(store / "CURRENT", b"")
+
+
 def save_copies(state: Path, identity: bytes, keyring: Keyring, log: Log) -> None:
     """Create the state files that have never existed, and update all copies. Call this at the start, after `repair`."""
     try:

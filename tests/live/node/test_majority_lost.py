@@ -188,7 +188,7 @@ def test_recover_can_choose_the_last_good_copy(lab: Lab) -> None:
     cluster.wait_ring(1, 2, 3)
     wait_until(lambda: "too few usable stores" in (cluster.status(1)["store"]["reason"] or ""), "too few")
     code, answer, _ = cluster.ctl(2, "recover", "--yes", "0")
-    assert code == 1 and "not usable" in answer["error"]["message"]
+    assert code == 1 and "node 1 has a better copy" in answer["error"]["message"]
     seen = cluster.ctl(1, "recover", "--dry-run")[1]
     assert (seen["gone"], seen["may_be_lost"]) == ([2, 3, 4, 5], True)
     answer = recover(cluster, 1)

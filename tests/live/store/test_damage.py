@@ -188,5 +188,19 @@ def test_no_damaged_file_is_a_dead_end_for_a_single_node(lab: Lab, tmp_path: Pat
         assert "Traceback" not in cluster.log(1), (name, damage)
 
 
+def test_a_node_whose_whole_store_is_gone_does_not_begin_an_empty_one(lab: Lab) -> None:
+    """It needs an operator's confirmation, also after another restart."""
+    cluster = lab(1)
+    cluster.stop(1)
+    shutil.rmtree(cluster.state_dir(1) / "store")
+    for _ in range(2):
+        cluster.kill(1)
+        cluster.start(1)
+        wait_until(lambda: (now := cluster.status(1))["store"]["writable"] or fixes(now), "started")
+        assert fixes(cluster.status(1)) == ["on n1: clusterctl recover"]
+    assert "the tree will be empty" in cluster.ctl(1, "recover", "--yes", "0")[1]["loss"]
+    cluster.wait_writable(1)
+
+
 def fixes(status: Any) -> list[str]:
     return [one["fix"] for one in status["problems"] if one["code"] == "store_damaged" and "recover" in one["fix"]]
