@@ -498,7 +498,11 @@ class Store:
         Raises OSError.
         """
         if self._generation is not None:
-            if generations.read_current(self.root) != self._generation.number:  # a replacement was interrupted
+            try:
+                current = generations.read_current(self.root)
+            except ValueError:  # nothing else repairs it while the disk counts as failed
+                current = None
+            if current != self._generation.number:  # damaged, or a replacement was interrupted
                 generations.activate(self.root, self._generation.number)
             generations.clean_up(self.root, self._generation.number)  # leftovers may fill the disk
         else:

@@ -34,6 +34,7 @@ from cfs.tree.operations import Kind, Operation
 from cfs.tree.state import TreeState
 from tests.cfs.building import EPOCH, op, put, records, tree
 from tests.cfs.disks import MemoryDisk, RealDisk, let_worker_run
+from tests.harness.waiting import wait_until
 from transport.ids import NO_RING, RingId
 
 Disk = RealDisk | MemoryDisk
@@ -471,6 +472,23 @@ def test_a_probe_leaves_no_file_and_reveals_a_failed_disk(real: RealDisk, monkey
     assert real.execute(ProbeDisk(next(RECEIPTS))) == ["store disk: Input/output error"]
     assert (0, "store disk: Input/output error") in real.answers
     assert not (real.root / "probe").exists()
+
+
+def test_a_damaged_current_does_not_keep_the_disk_failed(real: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reading the store back would repair the file, but waits until the disk works again."""
+
+    def fail(fd: int) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    store_with_records(real)
+    intact = (real.root / "CURRENT").read_bytes()
+    (real.root / "CURRENT").write_bytes(intact[:-3])
+    with monkeypatch.context() as failing:
+        failing.setattr("cfs.io.store.PROBE_INTERVAL", 0.01)
+        failing.setattr("cfs.io.files.sync", fail)
+        assert real.execute(ProbeDisk(next(RECEIPTS))) != [None]
+    wait_until(lambda: real.execute(ProbeDisk(next(RECEIPTS))) == [None], timeout=5)
+    assert (real.root / "CURRENT").read_bytes() == intact
 
 
 async def test_answers_arrive_in_the_event_loop(tmp_path: Path) -> None:
