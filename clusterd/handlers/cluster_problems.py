@@ -199,7 +199,7 @@ class ClusterProblems:
         if (damage := self._node.replica.damage_on_disk) and not self._node.replica.repairing:
             found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
         device = device_status(self._node, self._unix_time)
-        device = device if self._node.give_way.away_since is None else None  # it has no connection on purpose
+        device = device if self._node.device.client is not None else None  # it has no connection on purpose
         away = device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now()))
         if away and (away["code"] != "arbiter_refuses" or self._node.replica.is_readable()):  # the key is in the tree
             found.append(away)

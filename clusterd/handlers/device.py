@@ -42,6 +42,8 @@ def device_status(node: Node, unix_time: Callable[[float], float]) -> QuorumDevi
         state, vote = client.status(), client.vote
     elif options is not None and (since := node.give_way.away_since) is not None:
         state, vote = ClientStatus("connecting", since, GIVING_WAY), VoteChanged()
+    elif options is not None and (since := node.device.removed_since) is not None:
+        state, vote = ClientStatus("connecting", since, "this node was removed from the cluster"), VoteChanged()
     else:
         return shown
     return shown | {

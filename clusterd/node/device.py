@@ -31,7 +31,8 @@ NAME = "Qdevice"
 class NodeDevice(Service):
     """The quorum device of one node, as a service without messages on the ring.
 
-    client: the connection to the arbiter; None if no arbiter is configured.
+    client:        the connection to the arbiter; None if no arbiter is configured, or this node stays away from it.
+    removed_since: the time since which this node stays away because it was removed; None unless it does.
     """
 
     def __init__(self, context: NodeContext, now: float) -> None:
@@ -39,7 +40,8 @@ class NodeDevice(Service):
         self._events: deque[ShellRequest] = deque()
         self._context = context
         self._votequorum, self._replica = context.votequorum, context.replica
-        self._away = self._removed = False
+        self._away = False
+        self.removed_since: float | None = None
         self._change: ConfigurationChange | None = None
         self._store_vote: tuple[DeviceVote, object] | None = None  # the vote that the store has received
         self._published: tuple[VoteChanged, bool] | None = None  # the facts in this node's ArbiterView
@@ -49,12 +51,12 @@ class NodeDevice(Service):
 
     def on_config(self, config: ClusterConfig, now: float) -> None:
         """Apply a new configuration. It lists this node."""
-        self._removed = False
+        self.removed_since = None
         self._update_client(config, now)
 
     def _update_client(self, config: ClusterConfig, now: float) -> None:
         self._replica.set_device(config.device is not None, now)
-        if config.device is None or self._away or self._removed:
+        if config.device is None or self._away or self.removed_since is not None:
             self.close(now)
             return
         context, totem = self._context, config.transport.totem
@@ -80,7 +82,7 @@ class NodeDevice(Service):
             self.client.set_membership(self._change.ring_id, self._change.members, stores, now)
 
     def on_verdict(self, verdict: Verdict, now: float) -> None:
-        if self._removed and verdict.quorate:
+        if self.removed_since is not None and verdict.quorate:
             self.on_config(self._context.active_config.config, now)
         if self.client is not None:
             configured = self._context.active_config.config.votes
@@ -96,7 +98,7 @@ class NodeDevice(Service):
 
         A corosync-qnetd gives no new vote to anybody while a client has another nodelist than the others.
         """
-        self._removed = not self._votequorum.quorate(now)
+        self.removed_since = None if self._votequorum.quorate(now) else self.removed_since or now
         self._update_connection(now)
 
     def _update_connection(self, now: float) -> None:

@@ -33,6 +33,8 @@ def arbiter(facts: NodeFacts) -> Finding:
         return _without_arbiter(facts.status, facts.lab)
     if gives_way(facts.status):
         return skipped("this node does not connect to it while it gives way")
+    if facts.status["cluster"].get("removed"):
+        return skipped("this node was removed from the cluster")
     if device["state"] == "off" and device["casting"]:
         return skipped("corosync-qdevice casts its votes")
     if device["state"] == "off":

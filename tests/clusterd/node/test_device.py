@@ -6,6 +6,7 @@ import pytest
 
 from cfs.tree.operations import Kind, Operation
 from clusterd.control.errors import ConfigRefused
+from clusterd.handlers.device import device_status
 from clusterd.reconfig.agreement import ChangeKind
 from quorum.events import Verdict
 from tests.clusterd.arbitrated import ArbitratedCluster, device_section
@@ -260,7 +261,8 @@ def test_a_removed_node_does_not_block_a_corosync_qnetd() -> None:
 @pytest.mark.full
 def test_a_removed_node_that_is_listed_again_returns_to_the_arbiter() -> None:
     cluster = with_a_removed_node()
-    assert cluster.hosts[3].node.device.client is None
+    shown = device_status(cluster.hosts[3].node, float)
+    assert shown is not None and shown["reason"] == "this node was removed from the cluster"
     change(cluster, config_text(2, version=4, extra=device_section(0)))
     change(cluster, config_text(3, version=5, extra=device_section(0)))
     cluster.run(10.0)
