@@ -31,7 +31,8 @@ TOO_MUCH = (
 )
 DEVICE_FIRST = (
     "nodes' votes can change only while the quorum device has none; `clusterctl add`, `delnode` and `set-votes` take "
-    "its votes away first, if the nodes are quorate without them"
+    "its votes away first, if the nodes are quorate without them; if they are not, start the missing nodes, or if "
+    "those are lost for good, run `clusterctl recover` (with the algorithm lms, stop the arbiter first)"
 )
 DEVICE: NodeId = -1
 """The quorum device in a list of voters."""

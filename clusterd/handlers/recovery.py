@@ -85,6 +85,9 @@ class ManualRecovery:
         hopeless = found.needed and (not may_open or not all(c.reliable for c in found.copies if c.node == node.me))
         here = sum(config.votes.get(member, 0) for member in members)
         outvoted = 2 * here <= sum(config.votes.values())
+        # Only the last node with votes may remove others while the arbiter has votes (quorum/overlap.py).
+        several = sum(bool(config.votes.get(member)) for member in members) > 1
+        is_in_the_way = outvoted and several and config.quorum.votes_of_device == 1  # more cannot be taken away at once
         return {
             "time": verdict["time"],
             "cluster": config.cluster_name,
@@ -103,6 +106,7 @@ class ManualRecovery:
             "removed": [holder for holder in found.absent if holder not in config.votes],
             "gone": list(found.gone),
             "arbiter": None if config.device is None else "connected" if self._has_witness else "lost",
+            "removes_arbiter": config.device is not None and (not self._has_witness or is_in_the_way),
             "may_be_lost": found.outvoted or (config.device is not None and outvoted),
             "refused": (found.objection if hopeless else "") or None,
             "loss": found.loss or None,
@@ -175,7 +179,10 @@ class ManualRecovery:
             await self._become_quorate(done)
         await self._lead(done, arbiter)
         if self._node.active_config.config.device is not None and not arbiter:
-            await self._remove_arbiter(done)
+            await self._remove_arbiter(done, "it has not recorded the recovery")  # it could vote for the lost nodes
+        elif seen["removes_arbiter"]:
+            await self._lower_expected(done)
+            await self._remove_arbiter(done, "half of the nodes cannot be removed while it votes")
         remaining = await self._remove([missing["id"] for missing in seen["missing"]], done)
         config = self._node.active_config.config
         return {
@@ -187,16 +194,20 @@ class ManualRecovery:
             "loss": seen["loss"],
         }
 
+    async def _lower_expected(self, done: list[Step]) -> None:
+        """Expect only the votes that are present."""
+        votes = self._views.quorum()["votes"]
+        expected, total = votes["expected"], votes["total"]
+
+        def propose() -> None:
+            self._driver.call_core(lambda now: self._node.set_expected_votes(total, now, for_good=True))
+
+        await self._pending.change_expected(total, expected, propose)
+        done.append({"what": "expected", "text": f"expected votes {expected} -> {total}"})
+
     async def _become_quorate(self, done: list[Step]) -> None:
-        verdict = self._views.quorum()
-        if not verdict["quorate"]:
-            expected, total = verdict["votes"]["expected"], verdict["votes"]["total"]
-
-            def propose() -> None:
-                self._driver.call_core(lambda now: self._node.set_expected_votes(total, now, for_good=True))
-
-            await self._pending.change_expected(total, expected, propose)
-            done.append({"what": "expected", "text": f"expected votes {expected} -> {total}"})
+        if not self._views.quorum()["quorate"]:
+            await self._lower_expected(done)
         replica = self._node.replica
 
         def opened_or_never() -> bool:
@@ -211,15 +222,12 @@ class ManualRecovery:
         client = self._node.device.client
         return client is not None and client.vote.connected and client.vote.witness
 
-    async def _remove_arbiter(self, done: list[Step]) -> None:
-        """Remove an arbiter that has not recorded the recovery. It could vote for nodes without these writes."""
+    async def _remove_arbiter(self, done: list[Step], reason: str) -> None:
         device = self._node.active_config.config.device
         assert device is not None
         text = amend.next_version(self._node.active_config.config.text, device_section.remove_device)
         await self._pending.run(lambda: self._driver.call_core(self._node.change_config, text))
-        done.append(
-            {"what": "arbiter", "text": f"the arbiter {device.host} removed, because it has not recorded the recovery"}
-        )
+        done.append({"what": "arbiter", "text": f"the arbiter {device.host} removed, because {reason}"})
 
     async def _lead(self, done: list[Step], arbiter: bool) -> None:
         """Make this node's copy authoritative, unless a majority already holds the tree.

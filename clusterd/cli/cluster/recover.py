@@ -222,6 +222,8 @@ def _plan(seen: Recovery) -> Iterator[str]:
         yield f"remove {_names(seen['missing'])} from the configuration and invalidate {keys} keys"
     if arbiter == "lost":
         yield "remove the arbiter, because it cannot record the recovery"
+    elif seen.get("removes_arbiter"):
+        yield "remove the arbiter, whose votes would prevent that. Afterwards, run `clusterctl qdevice setup` again"
 
 
 def _result(answer: Recovered) -> Iterator[str]:

@@ -58,6 +58,7 @@ class Recovery(TypedDict):
     removed:     nodes that are no longer configured but still count toward the tree's majority until a recovery.
     gone:        nodes that held the tree but are missing, have been removed, or no longer hold it.
     arbiter:     connected: it will record the recovery. lost: it cannot, and will be removed. None: not set up.
+    removes_arbiter: whether the arbiter will be removed: it is lost, or its votes prevent the removal of the nodes.
     may_be_lost: whether the nodes in `gone` may have acknowledged writes that no other node has.
     refused:     why this node's copy currently cannot be chosen; None if it can.
     loss:        what this node's copy may lack because it is damaged; None if it is not.
@@ -81,6 +82,7 @@ class Recovery(TypedDict):
     gone: list[int]
     may_be_lost: bool
     arbiter: NotRequired[Literal["connected", "lost"] | None]
+    removes_arbiter: NotRequired[bool]
     refused: str | None
     loss: NotRequired[str | None]
 

@@ -82,3 +82,25 @@ def test_a_lost_record_needs_an_operator(cluster: Cluster, kind: str) -> None:
     cluster.wait_writable(1)
     with cluster.client(1) as client:
         assert client.cat("newest")["data"] == b"data"
+
+
+def test_recover_removes_two_lost_nodes_of_four(tmp_path: Path) -> None:
+    """The other two need the arbiter for their quorum, but no node can be removed while it has a vote."""
+    name, options = f"arbiter-half-{os.getpid()}", ("--set", "system.sched_rr=no", "--set", "totem.token=2000")
+    try:
+        done = clusterctl("--lab", name, "lab", "up", "4", "--arbiter", "--dir", str(tmp_path / "lab"), *options)
+        assert done.returncode == 0, done.stderr
+        four = Cluster(name, layout.load_existing(name))
+        four.stop(3)
+        four.stop(4)
+        four.wait_ring(1, 2)
+        four.wait_writable(1)
+        wait_until(
+            lambda: not any(one["answers"] for one in four.ctl(1, "recover", "--dry-run")[1]["missing"]), "silence"
+        )
+        code, answer, _ = four.ctl(1, "recover", "--yes", str(four.ctl(1, "recover", "--dry-run")[1]["revision"]))
+        assert code == 0, answer
+        assert [node["id"] for node in four.status(1)["nodes"]] == [1, 2]
+        four.wait_writable(2)
+    finally:
+        actions.down(name, keep=False)
