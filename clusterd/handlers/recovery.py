@@ -181,6 +181,7 @@ class ManualRecovery:
         if self._node.active_config.config.device is not None and not arbiter:
             await self._remove_arbiter(done, "it has not recorded the recovery")  # it could vote for the lost nodes
         elif seen["removes_arbiter"]:
+            await self._until(self._has_settled, _LEADS)
             await self._lower_expected(done)
             await self._remove_arbiter(done, "half of the nodes cannot be removed while it votes")
         remaining = await self._remove([missing["id"] for missing in seen["missing"]], done)
@@ -193,6 +194,11 @@ class ManualRecovery:
             "config_version": config.config_version,
             "loss": seen["loss"],
         }
+
+    def _has_settled(self) -> bool:
+        """Return True once the ring that names the new holders of the tree has formed, and has the arbiter's vote."""
+        replica = self._node.replica
+        return not replica.needs_new_ring and not replica.write_refusal() and self._views.quorum()["quorate"]
 
     async def _lower_expected(self, done: list[Step]) -> None:
         """Expect only the votes that are present."""
