@@ -117,7 +117,7 @@ class LocalStore:
             return f"the store of this node is damaged: {self.trouble}"
         if self._unresolved:
             text = "the other nodes have not yet confirmed the writes from before the restart"
-            return f"{text} (log index {self.state.index} of {self._unresolved})"
+            return f"{text} (log index {self.state.index} of {self._unresolved}): see `clusterctl status`"
         return ""
 
     def make_report(

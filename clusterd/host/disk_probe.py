@@ -39,6 +39,18 @@ def time_writes(directory: Path, count: int) -> list[float]:
     return [float(line) for line in done.stdout.split()]
 
 
+def require_response(directory: Path) -> None:
+    """Raise Timeout if the disk of a directory hangs. Other failures are left to the write that follows."""
+    from clusterd.client.errors import Failed, Timeout
+
+    started = time.monotonic()
+    try:
+        time_writes(directory, 1)
+    except Failed as error:
+        if time.monotonic() - started >= TIMEOUT:
+            raise Timeout(f"{error.message}; nothing was changed", error.hint) from None
+
+
 def main() -> None:
     """Make the writes for `time_writes`, and print their durations."""
     directory, count = sys.argv[2:]

@@ -86,8 +86,9 @@ def _load(path: Path) -> Identity:
         context.load_verify_locations(cadata=authority.decode())
     except (ValueError, ssl.SSLError):
         text = f"{path} is damaged"
+        again = "run `clusterd-qnetd forget CLUSTER` here and `clusterctl qdevice setup HOST` there"
         raise Failed(
-            text, "restore it from a backup, or delete it and set up the arbiter again in each cluster"
+            text, f"restore it from a backup; or delete it, start again, and for each cluster {again}"
         ) from None
     fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert(server.decode())).hexdigest()
     return Identity(path, context, authority, fingerprint)

@@ -26,9 +26,13 @@ _INSTEAD = "clusterctl backup BACKUP --passphrase-file"
 
 
 def backup(context: CommandContext) -> int:
+    from clusterd.host import disk_probe
     from clusterd.setup.backup import archive, encryption, saving
 
     target = Path(context["FILE"])
+    if context["FILE"] != "-":  # even looking at the target may hang, so both of its meanings are tried
+        disk_probe.require_response(target)
+        disk_probe.require_response(target.absolute().parent)
     if context["keep"] is not None:
         target.mkdir(mode=0o700, parents=True, exist_ok=True)
     folder = target if target.is_dir() else None

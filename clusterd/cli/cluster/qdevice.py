@@ -117,7 +117,7 @@ def _token(context: CommandContext, arbiter: Arbiter) -> str:
         text = read_secret("-") if context["token"] == "-" else context["token"]
     else:
         text = prompt_secret(
-            f"Token from `clusterd-qnetd invite` on {arbiter.host}",
+            f"Token from `clusterd-qnetd invite` on {arbiter.host} (for corosync-qnetd, see --corosync)",
             f"clusterctl qdevice setup {arbiter.host} --token-file",
         )
     return str(text).strip().upper()

@@ -6,10 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.client import Failed
+from clusterd.client import Failed, Timeout
 from clusterd.host import disk_probe
 
 
 def test_an_error_names_the_directory_and_the_reason(tmp_path: Path) -> None:
     with pytest.raises(Failed, match="missing: No such file or directory"):
         disk_probe.time_writes(tmp_path / "missing", 1)
+
+
+def test_a_disk_that_does_not_respond_is_a_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    disk_probe.require_response(tmp_path / "missing")  # the caller's own write reports that
+    monkeypatch.setattr(disk_probe, "TIMEOUT", 0.001)
+    with pytest.raises(Timeout, match="did not respond"):
+        disk_probe.require_response(tmp_path)

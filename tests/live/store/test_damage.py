@@ -139,6 +139,7 @@ def test_running_nodes_repair_rot_that_all_of_them_have(lab: Lab) -> None:
         assert client.verify_store()["damage"] is None
 
 
+@pytest.mark.timeout(600)  # it starts a daemon for each file and each kind of damage
 def test_no_damaged_file_is_a_dead_end_for_a_single_node(lab: Lab, tmp_path: Path) -> None:
     """The node starts, or all commands name `recover`, which brings the files back (docs/promises.md, S7).
 
