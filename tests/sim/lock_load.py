@@ -49,6 +49,7 @@ class LockLoad:
         self._stopped = not plan.locks
         self.one_history = plan.exclusive and not (
             plan.settings.may_be_narrow
+            or plan.settings.quorum.last_man_standing  # a returning node has a vote before its store has one
             or plan.settings.durability == "memory"
             or any(fault.kind in ("rollback", "snapshot") for fault in plan.faults)
         )
