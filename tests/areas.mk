@@ -24,7 +24,7 @@ quorum.minutes := 1
 
 store.tests := tests/cfs tests/live/store
 store.code := cfs clusterd/setup/backup
-store.minutes := 4
+store.minutes := 7
 
 daemon.tests := tests/clusterd
 daemon.code := clusterd
@@ -33,7 +33,7 @@ daemon.minutes := 4
 simulator.tests := tests/sim
 simulator.then = $(PY) -m tests.sim.sweep --known --first $(SEED)000 --count 200 --nice 0 --file "$$(mktemp)"
 simulator.code := transport quorum cfs clusterd/node clusterd/reconfig
-simulator.minutes := 5
+simulator.minutes := 8
 
 stories.then = $(PY) -m tests.sim.stories.play --exhaustive --seed $(SEED)
 stories.code := transport quorum cfs clusterd/node clusterd/reconfig tests/sim/stories

@@ -5,6 +5,7 @@ The content of a snapshot is in tests/sim/snapshot.py. tests/sim/restored.py run
 
 from __future__ import annotations
 
+import copyreg
 from collections.abc import Callable, Mapping, Set
 from copy import deepcopy
 
@@ -14,6 +15,9 @@ from tests.sim.snapshot import Memory, Snapshot, restore_and_crash, restore_with
 from tests.sim.tap import queued, tap_restored
 from tests.sim.world import World
 from transport.ids import NodeId
+
+# A process may be in the middle of a large message, whose pieces are views.
+copyreg.pickle(memoryview, lambda view: (memoryview, (bytes(view),)))
 
 
 class Hypervisor:
