@@ -370,11 +370,11 @@ class ModelNode:
         old, mine = self.options, self.table[self.me]
         own_before, own_after = old.votes.get(self.me, mine.votes), options.votes.get(self.me, mine.votes)
         expected_before = self._configured(self.newcomer)
+        added = set(options.votes) - set(old.votes) - set(self.members)
+        waiting = [n for n in sorted({*added, self.newcomer} - {self.me}) if options.votes.get(n, 0)]
         if late:
             self.newcomer = self.newcomer if self.newcomer in options.votes else 0
         else:
-            added = set(options.votes) - set(old.votes) - set(self.members)
-            waiting = [n for n in sorted({*added, self.newcomer} - {self.me}) if options.votes.get(n, 0)]
             self.newcomer = waiting[0] if len(waiting) == 1 and options.votes[waiting[0]] == 1 else 0
         if options.two_node != old.two_node or options.device != old.device:
             waits = options.two_node if options.wait_for_all is None else options.wait_for_all
@@ -394,7 +394,7 @@ class ModelNode:
         )
         fewer, self.device_votes = self._configured_device() < self.device_votes, self._configured_device()
         self._forget_who_is_counted()
-        value = self._configured(self.newcomer)
+        value = self._configured(self.newcomer if len(waiting) < 2 else 0)  # only one node may go uncounted
         if value == expected_before:
             value = self._no_longer_there(old.votes, options.votes, value)
         elif value < expected_before and not self.tracking and mine.expected < value:

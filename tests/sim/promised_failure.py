@@ -87,7 +87,9 @@ def fail(
         clock.run(min(end, clock.now + STEP))
     members = {member for host in survivors if host.configured is not None for member in host.configured.members}
     went_on = any(call.outcome == ACKED for call in calls)
-    return Experiment(started, predicted, failed, went_on, helped=not members <= predicted.keys())
+    # The prediction does not wait for a window of last_man_standing, which by default is longer than the promise.
+    lowers = cluster.plan.settings.quorum.last_man_standing and any(each.concerns for each in predicted.values())
+    return Experiment(started, predicted, failed, went_on, helped=lowers or not members <= predicted.keys())
 
 
 def _draw_faults(random: Random, nodes: Sequence[NodeId], has_arbiter: bool, now: float) -> list[Fault]:

@@ -24,7 +24,7 @@ class Experiment:
     predictions: what each member had predicted.
     failed:      the nodes that lost power, or ARBITER.
     went_on:     a surviving member acknowledged a write in time.
-    helped:      the survivors were joined by a node that had been outside their ring.
+    helped:      the survivors were joined by a node from outside their ring, or have lowered their expected votes.
     """
 
     at: float
