@@ -13,6 +13,9 @@ from clusterd.client import Denied, Failed, UsageError
 
 _MAGIC = b"age-encryption.org/v1\n"
 _OTHER_FILE = "this is not a backup of clusterd"
+_SPEED_TESTS = 10
+"""age refuses a passphrase that would take this host too long. It decides by timing a few milliseconds of work, so one
+interruption by another process spoils its estimate."""
 
 
 def read_public_keys(texts: Sequence[str], source: str) -> list[Any]:
@@ -74,10 +77,14 @@ def decrypt_with_passphrase(data: bytes, passphrase: str) -> bytes:
     """Return the content. Raises Denied for a wrong passphrase, and Failed if the file is damaged."""
     import pyrage
 
-    try:
-        return bytes(pyrage.passphrase.decrypt(data, passphrase))
-    except pyrage.DecryptError as error:
-        raise _explain(error, "the passphrase is wrong") from None
+    for _ in range(_SPEED_TESTS):
+        try:
+            return bytes(pyrage.passphrase.decrypt(data, passphrase))
+        except pyrage.DecryptError as error:
+            if not str(error).startswith("Excessive work"):  # fixed format
+                raise _explain(error, "the passphrase is wrong") from None
+    text = "this host is too slow or too busy to check the backup's passphrase"
+    raise Failed(text, "nothing was changed; try again when it is idle")
 
 
 def decrypt_with_key(data: bytes, file: str) -> bytes:

@@ -263,3 +263,23 @@ def test_the_new_store_is_intact(backup: Backup, tmp_path: Path) -> None:
     assert found.state.revision == backup.revision
     with pytest.raises(Failed, match="the backup is damaged"):
         restored_tree.build_tree(replace(backup, files={"no/parent": file("no/parent", 1, b"")}))
+
+
+@pytest.mark.parametrize(("spoiled", "opens"), [(3, True), (99, False)])
+def test_a_busy_host_does_not_call_a_backup_damaged(monkeypatch: pytest.MonkeyPatch, spoiled: int, opens: bool) -> None:
+    """age measures the host's speed before it checks a passphrase."""
+    import pyrage
+
+    refusals = iter([pyrage.DecryptError("Excessive work parameter for passphrase.")] * spoiled)
+
+    def decrypt(*_: object) -> bytes:
+        if error := next(refusals, None):
+            raise error
+        return b"content"
+
+    monkeypatch.setattr(pyrage.passphrase, "decrypt", decrypt)
+    if opens:
+        assert encryption.decrypt_with_passphrase(b"", "words") == b"content"
+    else:
+        with pytest.raises(Failed, match="too busy"):
+            encryption.decrypt_with_passphrase(b"", "words")
