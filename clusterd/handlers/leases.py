@@ -107,7 +107,9 @@ class LocalLeases:
         entry = state.get(leases.lease_path(name))
         places = leases.parse_queue(entry.data) if entry is not None else []
         if not places and state.outcome(parse_operation_id(ident).id) is None:
-            raise NoSuchEntry(f"lease {name} is not held")
+            free = NoSuchEntry(f"lease {name} is not held")
+            free.final = self._node.replica.is_current()  # an earlier attempt with this id would have an outcome here
+            raise free
         session = places[0].session if places else bytes(SESSION_BYTES)
         outcome = await self._run(ident, leases.lease_operation(name, LeaseRequest(Action.RELEASE, (session,))))
         if outcome.repeated:  # `places` is from after the release, so it does not contain the former holder

@@ -447,7 +447,9 @@ class FakeBackend(FakeFiles):
     async def release_lease(self, name: str, operation_id: str) -> Any:
         found = [row for row in self.leases()["leases"] if row["name"] == name]
         if not found:
-            raise NoSuchEntry(f"lease {name} is not held")
+            free = NoSuchEntry(f"lease {name} is not held")
+            free.final = self.quorate
+            raise free
         _, push = self.leased[name].pop(0)
         push({"state": "lost", "reason": "it was taken away"})
         self._tell_leases(name)
