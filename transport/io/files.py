@@ -146,9 +146,13 @@ class FileWriter:
             try:
                 write_durably(path, data, mode)
             except OSError as error:
-                self._loop.call_soon_threadsafe(failed, error.strerror or str(error))
+                report(failed, error.strerror or str(error))
             else:
-                self._loop.call_soon_threadsafe(written)
+                report(written)
+
+        def report(callback: Callable[..., None], *arguments: str) -> None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed, because the start has failed
+                self._loop.call_soon_threadsafe(callback, *arguments)
 
         def written() -> None:
             if done is not None:

@@ -112,8 +112,8 @@ def test_a_daemon_notifies_systemd_and_refuses_a_second_one(tmp_path: Path) -> N
                 daemon.command(*more), env=environment, capture_output=True, text=True, timeout=20, check=False
             )
             assert second.returncode == 1
-            (line,) = [text for text in second.stderr.splitlines() if " error " in text]
-            assert words in line, line
+            errors = [text for text in second.stderr.splitlines() if " error " in text]
+            assert len(errors) == 1 and words in errors[0], second.stderr
             assert "Traceback" not in second.stderr
         with daemon.client() as client:
             assert client.cat("a")["data"] == b"x"
