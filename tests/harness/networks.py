@@ -130,6 +130,8 @@ class Wires:
             peer = f"name {end} address 02:77:00:00:{link:02x}:{like:02x} mtu {self._mtus.get((link, like), MTU)}"
             ports.append(f"link add {port} mtu {self._switch_mtu} type veth peer {peer} netns {space}")
             ports.append(f"link set {port} master br{link} up")
+            if clone_of:  # otherwise, the timing of the pings decides whether one of the two gets any packets
+                ports.append(f"link set br{link} type bridge ageing_time 0")
             network = f"/64 dev {end} nodad" if self._ipv6 else f"/24 dev {end}"
             ends += [f"addr add {address(link, like, self._ipv6)}{network}", f"link set {end} up"]
         _ip(self.space(0), ports)
