@@ -11,11 +11,13 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from subprocess import CompletedProcess
 
 from clusterd.host import owner
 
 TIMEOUT = 10.0
 """Seconds within which a disk must have stored all writes."""
+_HINT = "check this disk and the kernel log"
 
 
 def time_writes(directory: Path, count: int) -> list[float]:
@@ -23,32 +25,36 @@ def time_writes(directory: Path, count: int) -> list[float]:
 
     Leaves no file behind. Raises Failed.
     """
-    from clusterd.client.errors import Failed, Timeout
-    from clusterd.host.deadlines import run_command
+    from clusterd.client.errors import Failed
 
-    # -I: root must not import anything from its working directory.
-    start = "import sys; sys.path.insert(0, sys.argv[1]); from clusterd.host import disk_probe; disk_probe.main()"
-    command = [sys.executable, "-I", "-c", start, str(Path(__file__).parents[2]), str(directory), str(count)]
-    hint = "check this disk and the kernel log"
-    try:
-        done = run_command(command, changes=False, timeout=TIMEOUT)
-    except Timeout:
-        raise Failed(f"{directory}: the disk did not respond within {TIMEOUT:g} s", hint) from None
+    done = _run_probe(directory, count)
+    if done is None:
+        raise Failed(f"{directory}: the disk did not respond within {TIMEOUT:g} s", _HINT)
     if done.returncode:
-        raise Failed(f"{directory}: {done.stderr.strip()}", hint)
+        raise Failed(f"{directory}: {done.stderr.strip()}", _HINT)
     return [float(line) for line in done.stdout.split()]
 
 
 def require_response(directory: Path) -> None:
     """Raise Timeout if the disk of a directory hangs. Other failures are left to the write that follows."""
-    from clusterd.client.errors import Failed, Timeout
+    from clusterd.client.errors import Timeout
 
-    started = time.monotonic()
+    if _run_probe(directory, 1) is None:
+        raise Timeout(f"{directory}: the disk did not respond within {TIMEOUT:g} s; nothing was changed", _HINT)
+
+
+def _run_probe(directory: Path, count: int) -> CompletedProcess[str] | None:
+    """Run `main` in another process. Return None if it has not ended within TIMEOUT."""
+    from clusterd.client.errors import Timeout
+    from clusterd.host.deadlines import run_command
+
+    # -I: root must not import anything from its working directory.
+    start = "import sys; sys.path.insert(0, sys.argv[1]); from clusterd.host import disk_probe; disk_probe.main()"
+    command = [sys.executable, "-I", "-c", start, str(Path(__file__).parents[2]), str(directory), str(count)]
     try:
-        time_writes(directory, 1)
-    except Failed as error:
-        if time.monotonic() - started >= TIMEOUT:
-            raise Timeout(f"{error.message}; nothing was changed", error.hint) from None
+        return run_command(command, changes=False, timeout=TIMEOUT)
+    except Timeout:
+        return None
 
 
 def main() -> None:

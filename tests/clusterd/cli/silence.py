@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import selectors
 import socket
+import subprocess
 import threading
 import time
 from select import select as is_readable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -64,6 +66,7 @@ class Silence:
 
         monkeypatch.setattr(time, "monotonic", lambda: monotonic() + (self.waited if is_me() else 0))
         monkeypatch.setattr(time, "sleep", lambda seconds: self.skip(seconds) if is_me() else sleep(seconds))
+        monkeypatch.setattr(subprocess, "time", SimpleNamespace(sleep=sleep))  # a child exits in real time
         monkeypatch.setattr(selectors.DefaultSelector, "select", skipping_select)
         for module in (connection, aioconnection):
             monkeypatch.setattr(module, "connect", connect)
