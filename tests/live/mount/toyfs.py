@@ -34,6 +34,7 @@ from clusterd.mount.fuse.replies import Attributes, DirectoryPage, Opened
 from clusterd.mount.fuse.requests import Request
 from clusterd.mount.kernel_connection import KernelConnection
 from clusterd.mount.mounting import mount, unmount
+from transport.core import Log
 
 ENTRIES = 3000
 ROOT, MANY, FIRST_OF_MANY = 1, 2, 1000
@@ -44,9 +45,9 @@ LONG = 60.0  # seconds that the kernel may cache entries
 class ToyFileSystem:
     """Nodes 1 and 2 are directories, nodes from 1000 on are entries of `many`, and all others are files in the root."""
 
-    def __init__(self, descriptor: int, ended: asyncio.Event) -> None:
+    def __init__(self, descriptor: int, ended: asyncio.Event, log: Log) -> None:
         self.loop = asyncio.get_running_loop()
-        self.kernel = KernelConnection(self.loop, descriptor, self.serve, configure_logging(), ended.set)
+        self.kernel = KernelConnection(self.loop, descriptor, self.serve, log, ended.set)
         self.nodes = {name: 10 + number for number, name in enumerate(SPECIAL)}
         self.files = dict.fromkeys(self.nodes.values(), b"")
         self.files[self.nodes[b"cached"]] = self.files[self.nodes[b"held"]] = b"old"
@@ -153,23 +154,24 @@ class ToyFileSystem:
         self.kernel.send(answer)
 
 
-async def run(path: Path, descriptor: int) -> None:
+async def run(path: Path, descriptor: int, log: Log) -> None:
     ended, loop = asyncio.Event(), asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGTERM, lambda: loop.run_in_executor(None, unmount, path))
-    toy = ToyFileSystem(descriptor, ended)
+    toy = ToyFileSystem(descriptor, ended, log)
     toy.files[toy.nodes[b"twice"]] = b"once"
     print("mounted", flush=True)
     await ended.wait()
 
 
 def main(path: str, loop: str, uid: str) -> None:
+    log = configure_logging()  # it imports modules, and only root may be able to read this Python
     if int(uid):
         os.setgroups([])
         os.setgid(int(uid))
         os.setuid(int(uid))
     descriptor = mount(Path(path), "toy", allow_other=True)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop if loop == "uvloop" else None) as runner:
-        runner.run(run(Path(path), descriptor))
+        runner.run(run(Path(path), descriptor, log))
 
 
 if __name__ == "__main__":
