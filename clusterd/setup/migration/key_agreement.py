@@ -52,9 +52,12 @@ class KeyAgreement:
         return self._key, hashlib.sha256(OFFER + publics + self._key).digest()[:_FINGERPRINT].hex(" ", 2)
 
     def encode(self, receiver: NodeId) -> bytes:
-        """Return this node's message for another node."""
+        """Return this node's message for another node.
+
+        The key is sent only when no public key can change any more, so the fingerprint covers all that can read it.
+        """
         message = OFFER + self._me.to_bytes(2) + self._publics[self._me]
-        if self._me == self._first and receiver in self._publics:
+        if self._me == self._first and not self.missing():
             message += self._cipher(self._publics[receiver]).encrypt(_NONCE, self._key, None)
         return message
 

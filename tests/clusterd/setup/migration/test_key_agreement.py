@@ -33,7 +33,7 @@ def test_all_nodes_get_one_key_that_is_never_sent_in_clear() -> None:
 
 def test_all_nodes_are_needed() -> None:
     exchange(nodes := {node: make(node) for node in IDS[:2]})
-    assert [one.missing() for one in nodes.values()] == [[7], [7]]
+    assert [one.missing() for one in nodes.values()] == [[7], [2, 7]]
 
 
 def test_an_attacker_who_passes_the_key_on_changes_the_fingerprint() -> None:
@@ -41,6 +41,16 @@ def test_an_attacker_who_passes_the_key_on_changes_the_fingerprint() -> None:
     stolen = left[5].result()[0]
     exchange(right := {2: KeyAgreement(2, (5, 7), b"x" * 32, stolen), 5: make(5), 7: make(7)})
     assert right[5].result()[0] == stolen and right[5].result()[1] != left[2].result()[1]
+
+
+def test_an_attacker_who_replaces_a_public_key_only_for_a_while_gets_nothing() -> None:
+    """The fingerprints are equal in the end, because they cover only the last public key of each node."""
+    nodes, attacker = {node: make(node) for node in IDS}, make(5, seed=100)
+    exchange({2: nodes[2], 5: attacker})
+    nodes[2].receive(nodes[5].encode(2))
+    exchange(nodes)
+    assert len({one.result() for one in nodes.values()}) == 1
+    assert 2 in attacker.missing()
 
 
 def test_nobody_gets_the_key_after_the_fingerprint_is_shown() -> None:
