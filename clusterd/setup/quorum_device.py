@@ -10,6 +10,7 @@ that cannot be undone, and it follows the last check.
 from __future__ import annotations
 
 import contextlib
+import mmap
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -42,6 +43,7 @@ _SETTLING_TIME = 3.0  # seconds in which the arbiter stores its first record, an
 _FAR = 0.5
 """A round trip of this many seconds noticeably delays a failover."""
 _MAX_CERTIFICATE = 4096  # bytes
+_STORED = "the arbiter has stored the cluster's key"
 
 ReportStep = Callable[[str], None]
 
@@ -66,6 +68,15 @@ class Arbiter:
 def is_set_up(status: Status, config: ClusterConfig, arbiter: Arbiter) -> bool:
     """Return True if this arbiter already votes for all nodes."""
     return _has_keys(ConfigDraft(config.text), arbiter) and not _without_vote(status)
+
+
+def is_unconfirmed(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
+    """Return True if an arbiter that is set up votes only for a provisional key, which it will forget. Raises Failed.
+
+    That is left if the node of a setup loses power. Keys that were signed by hand are never provisional.
+    """
+    present, _ = read_credentials(client)
+    return present is not None and bool(present.nodes) and not has_valid_key(client, arbiter, config)
 
 
 def check_nodes(client: Client, status: Status) -> None:
@@ -219,8 +230,8 @@ def set_up(
     before = ConfigDraft(client.config_text()["text"].encode())
     had, revision = read_credentials(client)
     new = credentials if credentials != had else None
-    provisional = new if new is not None and new.provisional else None
-    with _rollback(client, before, had, new, warn) as finish:
+    is_provisional = new is not None and new.provisional
+    with _rollback(client, before, had, new, arbiter, warn) as finish:
         if device_section.device_votes(before) and (new is not None or not _is_at(before, arbiter)):
             change_device_votes(client, lambda _: 0)
             report("took the quorum device's votes away, because two arbiters must never vote at the same time")
@@ -233,19 +244,32 @@ def set_up(
         _wait_for_votes(client)
         report("the arbiter votes for all nodes")
         change_device_votes(client, device_section.wanted_votes)
-        if provisional is not None:
+        if is_provisional:
             finish()
-            _confirm(arbiter, client.connect().cluster, provisional)
     try:
-        if provisional is not None:
-            report("the arbiter has stored the cluster's key")
-            with contextlib.suppress(NotFound):
-                client.remove(FORMER_PATH)
+        if is_provisional:
+            report(_STORED)
+            _forget_former(client)
         elif renewed := renew_key(client):
             report(f"created {renewed}")
         _wait_for_votes(client)  # the arbiter's first record follows the key
     except ClientError as error:
         warn(f"the arbiter is set up, but {error.message}; run `clusterctl status`")
+
+
+def complete(client: Client, arbiter: Arbiter, report: ReportStep) -> None:
+    """Take the last step of a setup for which `is_unconfirmed` holds. Raises Denied and Failed."""
+    present, _ = read_credentials(client)
+    assert present is not None
+    _confirm(arbiter, client.connect().cluster, present)
+    report(_STORED)
+    _forget_former(client)
+    _wait_for_votes(client)
+
+
+def _forget_former(client: Client) -> None:
+    with contextlib.suppress(NotFound):
+        client.remove(FORMER_PATH)
 
 
 def _confirm(arbiter: Arbiter, cluster: str, credentials: DeviceCredentials) -> None:
@@ -337,26 +361,42 @@ def _wait_for_votes(client: Client) -> None:
 
 @contextlib.contextmanager
 def _rollback(
-    client: Client, before: ConfigDraft, had: DeviceCredentials | None, new: DeviceCredentials | None, warn: ReportStep
+    client: Client,
+    before: ConfigDraft,
+    had: DeviceCredentials | None,
+    new: DeviceCredentials | None,
+    arbiter: Arbiter,
+    warn: ReportStep,
 ) -> Iterator[Callable[[], None]]:
     """Restore the previous arbiter and its credentials if the block fails, is interrupted or is killed.
 
-    Yield a function after whose call only an error of the block leads to a rollback, and Ctrl-C is ignored.
+    Yield a function that confirms the new key. From then on, only its failure leads to a rollback: Ctrl-C is ignored,
+    and after a kill, the guardian repeats the confirmation, because the arbiter may have received it.
     """
+    cluster, confirming = client.connect().cluster, mmap.mmap(-1, 1)  # this memory is shared with the guardian
+
+    def confirm() -> None:
+        assert new is not None
+        _confirm(arbiter, cluster, new)
 
     def after_kill() -> None:
+        if confirming[0]:
+            with contextlib.suppress(ClientError):
+                confirm()
+                return
         with Client(client.path, name="clusterctl", credential=client.credential) as own:
             _restore(own, before, had, new, lambda _: None)
 
     def finish() -> None:
-        if not finishing:
-            finishing.append(signal.signal(signal.SIGINT, signal.SIG_IGN))
-            dismiss_guardian()
+        finishing.append(signal.signal(signal.SIGINT, signal.SIG_IGN))
+        confirming[0] = 1
+        confirm()
 
     dismiss_guardian, finishing = guard.clean_up_if_killed(after_kill), list[Any]()
     try:
         yield finish
     except BaseException:
+        confirming[0] = 0
         handler = signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C would leave half of the change
         try:
             _restore(client, before, had, new, warn)
@@ -365,10 +405,9 @@ def _rollback(
         signal.signal(signal.SIGINT, handler)
         raise
     finally:
+        dismiss_guardian()
         if finishing:
             signal.signal(signal.SIGINT, finishing[0])
-        else:
-            dismiss_guardian()
 
 
 def _restore(

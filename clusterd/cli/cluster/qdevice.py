@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.active_config import load_active_config
@@ -31,25 +32,29 @@ def setup(context: CommandContext) -> int:
         status = client.status()
         config = load_active_config(client, status["node"]["id"])
         answer: dict[str, Any] = {"dry_run": bool(context["dry-run"]), "changed": [], "warnings": []}
-        if quorum_device.is_set_up(status, config, arbiter):
+        if not quorum_device.is_set_up(status, config, arbiter):
+            quorum_device.check_nodes(client, status)
+            quorum_device.check_options(client, status, arbiter)
+            steps("all nodes are online and support an arbiter")
+            _check_arbiter(client, arbiter, steps)
+            if arbiter.algorithm == "lms":
+                _explain_lms(context, len(status["nodes"]), steps)
+            if not context["corosync"]:
+                credentials = _enroll(context, client, config, arbiter, steps)
+            elif (credentials := _signed_by_hand(context, client, config, arbiter)) is None:
+                return 0
+            change = partial(quorum_device.set_up, client, arbiter, credentials, steps, steps.warn)
+        elif quorum_device.is_unconfirmed(client, arbiter, config):
+            change = partial(quorum_device.complete, client, arbiter, steps)
+        else:
             answer["qdevice"] = status["qdevice"]
             context.print_answer(answer, lambda: f"{arbiter.host} is already set up; nothing was changed")
-            return 0
-        quorum_device.check_nodes(client, status)
-        quorum_device.check_options(client, status, arbiter)
-        steps("all nodes are online and support an arbiter")
-        _check_arbiter(client, arbiter, steps)
-        if arbiter.algorithm == "lms":
-            _explain_lms(context, len(status["nodes"]), steps)
-        if not context["corosync"]:
-            credentials = _enroll(context, client, config, arbiter, steps)
-        elif (credentials := _signed_by_hand(context, client, config, arbiter)) is None:
             return 0
         if context["dry-run"]:
             answer |= {"qdevice": status["qdevice"], "warnings": steps.warnings}
             context.print_answer(answer, lambda: f"{arbiter.host} would be set up")
             return 0
-        quorum_device.set_up(client, arbiter, credentials, steps, steps.warn)
+        change()
         audit.log(client, f"the arbiter {arbiter.host} was set up")
         status = client.status()
     answer |= {"qdevice": status.get("qdevice"), "changed": steps.done, "warnings": steps.warnings}

@@ -56,8 +56,11 @@ def arbiter(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> ServedNode:
     return node
 
 
-def test_setup_and_removal_can_be_repeated(ctl: Ctl, arbiter: ServedNode, tmp_path: Path) -> None:
+def test_setup_and_removal_can_be_repeated(
+    ctl: Ctl, arbiter: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The second run exits 0 and changes nothing. The key stays after the removal."""
+    monkeypatch.setattr(arbiter_enrollment, "is_enrolled", lambda *_: True)
     (tmp_path / "token").write_text(TOKEN)
     words = ("qdevice", "setup", "10.0.0.9", "--token-file", str(tmp_path / "token"))
     run = ctl(*words)
@@ -167,6 +170,40 @@ def test_a_provisional_key_is_confirmed_last_or_leaves_no_trace(
     assert (ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0) == (failure is None)
     assert (state(), confirmed) == (((False, False), []) if failure else ((True, True), [(True, True)]))
     assert (guardians, after_kill) == ([], [(False, False)] * (failure == "killed"))
+
+
+@pytest.mark.parametrize("is_accepted", [True, False])
+def test_a_setup_that_is_killed_in_its_last_step_is_completed_or_undone(
+    ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch, is_accepted: bool
+) -> None:
+    """Otherwise the nodes would rely on a key that the arbiter forgets a few minutes later."""
+    guardians, attempts, after_kill = [], [], []
+
+    def confirm(*_: object) -> None:
+        attempts.append(None)
+        if len(attempts) == 1:
+            for clean_up in guardians:
+                clean_up()
+            after_kill.append((len(attempts), "device" in arbiter.backend.config))
+        elif not is_accepted:
+            raise Denied("its disk is full")
+
+    monkeypatch.setattr(guard, "clean_up_if_killed", lambda clean_up: guardians.append(clean_up) or guardians.clear)
+    monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: replace(credentials(), provisional=True))
+    monkeypatch.setattr(arbiter_enrollment, "confirm", confirm)
+    ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    assert after_kill == [(2, is_accepted)]
+
+
+def test_a_repetition_confirms_the_key_that_a_power_failure_has_left(
+    ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The arbiter votes for a provisional key too, so the setup looks complete."""
+    confirmed = []
+    monkeypatch.setattr(arbiter_enrollment, "confirm", lambda *_: confirmed.append(True))
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
+    assert "would be set up" in ctl("qdevice", "setup", "10.0.0.9", "--dry-run").out and not confirmed
+    assert "Done." in ctl("qdevice", "setup", "10.0.0.9").out and confirmed
 
 
 def test_a_dry_run_checks_the_token(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
