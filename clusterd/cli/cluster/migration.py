@@ -98,7 +98,8 @@ def _announce_key(context: CommandContext, names: list[str]) -> None:
 
 
 def _compare(fingerprint: str) -> None:
-    question = "If another node shows a different one, answer no on all nodes.\nIs it the same on every node? (yes/no)"
+    question = "If another node shows a different one, answer no on all nodes.\n"
+    question += "Are all 32 digits the same on every node? (yes/no)"
     confirm(f"The fingerprint of the new key is\n\n    {fingerprint}\n\n{question}", False)
 
 

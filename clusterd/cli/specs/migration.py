@@ -21,7 +21,7 @@ COMMANDS = (
         "nothing manages them until the change is complete. Names, ids, addresses, votes\n"
         "and the files of /etc/pve stay the same.\n"
         "The command lists how it converts corosync.conf, and all problems at once. With\n"
-        "--dry-run it makes the same checks; run that on all nodes together too.\n"
+        "--dry-run it makes the same checks; run that on all nodes at once, too.\n"
         "If the command is interrupted, run it again on all nodes to continue, or with\n"
         "--undo on all nodes to go back.",
     ),

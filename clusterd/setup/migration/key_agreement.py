@@ -24,7 +24,8 @@ from transport.ids import NodeId
 OFFER = b"clusterd import key 1\0"
 _NONCE = bytes(12)  # each cipher encrypts only one text
 _FINGERPRINT = 16
-"""Bytes. An attacker can influence what each node sees, so it must be too expensive to find two equal ones."""
+"""Bytes. An attacker can influence what each node sees, so it must be too expensive to find two equal ones.
+That takes 2^64 attempts while the commands wait, but only if the operator compares all digits."""
 
 
 class KeyAgreement:
