@@ -8,7 +8,8 @@ members return to the previous text, under a new version number.
     deadline passed without all FINE -> one member proposes the previous text -> agreed like any other change
 
 A change cannot be both kept and rolled back. Before a node keeps it, all members of a quorate ring have recorded on
-disk that every member sent FINE. Every later quorate ring contains one of them and keeps the change too. A rollback is
+disk that every member sent FINE. If a disk fails, it is enough that the others have, provided that they hold the votes
+for a quorum by themselves. Every later quorate ring contains one of them and keeps the change too. A rollback is
 proposed only after the deadline, when nodes no longer send FINE, and only in a ring without such a record. The rollback
 itself is an ordinary agreement, in which votes are counted according to the active text. So a trial adds no new way to
 activate a configuration, and no way for two partitions to be quorate (quorum/overlap.py checks both steps).
@@ -42,6 +43,8 @@ REPORT_INTERVAL = 1.0
 """Seconds between two reports about what is missing. Proposals to roll back are twice as far apart."""
 QUORUM_PATIENCE = 2.0
 """Seconds without quorum before a node switches its links. A membership change takes less time."""
+DISK_PATIENCE = 3.0
+"""Seconds after which a member that has not sent AGREED counts as having a failed disk."""
 PREVIOUS_TURN, PRESENT_TURN = 12.0, 4.0
 """Seconds for which the previous text's links are used, and then those of the active text."""
 WORD, TRIAL = 6, 7
@@ -80,15 +83,23 @@ class Trial:
     """Tracks the trial of the active configuration, if there is one."""
 
     def __init__(
-        self, me: NodeId, name_of: Callable[[NodeId], str], record: TrialRecord, of: bytes, date: Callable[[], int]
+        self,
+        me: NodeId,
+        name_of: Callable[[NodeId], str],
+        votes: Callable[[], Mapping[NodeId, int]],
+        record: TrialRecord,
+        of: bytes,
+        date: Callable[[], int],
     ) -> None:
         """
+        votes:  returns node id -> votes in the active text.
         record: the state saved by the previous process.
         of:     SHA-256 of the active text.
         date:   returns seconds since 1970.
         """
         self._me = me
         self._name_of = name_of
+        self._votes = votes
         self._date = date
         self.record = record if record.of == of else NOTHING
         self._of = of
@@ -105,6 +116,8 @@ class Trial:
         self._fine_since: float | None = None
         self._report_at = 0.0
         self._back_at: float | None = None
+        self._disks_due: float | None = None  # when to check for members that have not sent AGREED
+        self._unstored: tuple[NodeId, ...] = ()  # those members, at the last check
         self._quorate = False
         self._lost_at = 0.0  # when quorum was lost
         self._writing = 0  # receipt of a state that must be on disk before it is sent
@@ -267,7 +280,8 @@ class Trial:
             for node, (_, why) in sorted(self._reports.items())
             for reason in why
         }
-        return own + tuple(others[reason] for reason in others if reason not in own)
+        disks = tuple(f"{self._name_of(node)} cannot write to its disk" for node in self._unstored)
+        return own + tuple(others[reason] for reason in others if reason not in own) + disks
 
     def _own_missing(self) -> tuple[str, ...]:
         """Return what this node lacks, in words that also fit after the rollback."""
@@ -302,6 +316,7 @@ class Trial:
             self.failed = self.missing()
         self._due = earliest(
             self._report(over, now),
+            self._check_disks(now),
             None if over else self.deadline,
             self._propose_rollback(now) if over and self._quorate else None,
             self._choose_links(now) if over and not self._quorate else None,
@@ -334,6 +349,22 @@ class Trial:
         self._last_report, self._report_at = report, now + REPORT_INTERVAL
         self._send(*report)
         return steady_at
+
+    def _check_disks(self, now: float) -> float | None:
+        """End the trial without the members that cannot store AGREED, if possible. Return when to check again."""
+        if self.record.state is not TrialState.AGREED or not self._quorate or self._me not in self._participants:
+            self._disks_due, self._unstored = None, ()
+        elif self._disks_due is None:
+            self._disks_due = now + DISK_PATIENCE
+        elif now >= self._disks_due:
+            self._disks_due = now + REPORT_INTERVAL  # a KEPT is ignored during a vote on the rollback
+            stored = {node for node, (status, _) in self._reports.items() if status == _AGREED}
+            self._unstored = tuple(sorted(node for node in self._participants if node not in stored))
+            votes = self._votes()
+            is_majority = 2 * sum(votes.get(node, 0) for node in stored) > sum(votes.values())
+            if self._me in stored and (is_majority or not any(votes.get(node) for node in self._unstored)):
+                self._send(_KEPT)
+        return self._disks_due
 
     def _send(self, status: int, reasons: tuple[str, ...] = ()) -> None:
         writer = Writer().u8(_VERSION).u8(WORD).raw(self._of[:_SHORT]).u64(self._ring_seq)
@@ -370,7 +401,7 @@ class Trial:
         return begun + PREVIOUS_TURN + (0.0 if previous else PRESENT_TURN)
 
     def _on_report(self, sender: NodeId, status: int, reasons: tuple[str, ...], returning: bool) -> None:
-        self._reports[sender] = status, reasons
+        self._reports[sender] = _AGREED if status == _KEPT else status, reasons
         if returning:
             return
         statuses = {node: its for node, (its, _) in self._reports.items()}
@@ -403,9 +434,9 @@ class Trial:
     def _store(self, record: TrialRecord) -> int:
         """Set the state and store it on disk. Return the receipt."""
         if record.of != self.record.of:
-            self._fine_since = self._last_report = self._back_at = None
+            self._fine_since = self._last_report = self._back_at = self._disks_due = None
             self._reports.clear()
-            self.failed = ()
+            self.failed = self._unstored = ()
         self.record = record
         self._receipt -= 1
         self.events.append(Persist(self._receipt, NAME, record.encode()))

@@ -19,7 +19,7 @@ from clusterd.reconfig.context import NodeContext
 from clusterd.reconfig.events import AddressesChanged, ReconfigEvent, TrialEnded, TrialStarted
 from clusterd.reconfig.member_report import MemberReport
 from clusterd.reconfig.trial import STEADY, ChangeKept, Path, SwitchLinks, Trial
-from clusterd.reconfig.trial_record import TrialRecord
+from clusterd.reconfig.trial_record import TrialRecord, TrialState
 from transport.config import TransportConfig
 from transport.errors import Refused
 from transport.events import Persist
@@ -56,7 +56,14 @@ class TrialCoordinator:
         self._refusal = ""
         self._tried_previous = False  # the previous addresses have been tried in this trial
         digest = _digest(active_config.config.text)
-        self.trial = Trial(context.me, lambda n: active_config.config.name_of(n), record, digest, active_config.date)
+        self.trial = Trial(
+            context.me,
+            lambda n: active_config.config.name_of(n),
+            lambda: active_config.config.votes,
+            record,
+            digest,
+            active_config.date,
+        )
         self.no_trial_reason = ""
         self.changed: tuple[str, ...] = ()
         """The settings that the change on trial has changed; unknown after a restart."""
@@ -88,7 +95,9 @@ class TrialCoordinator:
         if not missing and left > 0:
             return None  # about to be confirmed by all
         why = f" ({missing[0]})" if missing else ""
-        if left > 0:
+        if record.state is TrialState.AGREED:  # it is never rolled back
+            text = f"is still unconfirmed{why}: try again once all nodes have confirmed it"
+        elif left > 0:
             text = f"is still unconfirmed{why}: try again in {left} s, or once all nodes have confirmed it"
         else:
             text = f"is about to be rolled back{why}: try again after the rollback"

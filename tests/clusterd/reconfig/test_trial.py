@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from clusterd.reconfig.trial import (
+    DISK_PATIENCE,
     PRESENT_TURN,
     PREVIOUS_TURN,
     QUORUM_PATIENCE,
@@ -39,6 +40,7 @@ class Ring:
         self.seen: dict[int, list[object]] = {1: [], 2: [], 3: []}
         self.unreachable: set[int] = set()  # nodes that receive no messages
         self.slow: set[int] = set()  # nodes whose disks do not answer
+        self.votes = {1: 1, 2: 1, 3: 1}
         self.nodes = {node: self.make(node) for node in (1, 2, 3)}
         self.form_ring(1, 2, 3)
         self.start_trials(window)
@@ -51,7 +53,7 @@ class Ring:
         self.handle_events()
 
     def make(self, node: int, record: TrialRecord = NOTHING) -> Trial:
-        return Trial(node, lambda n: f"n{n}", record, NEW, lambda: DATE + int(self.now))
+        return Trial(node, lambda n: f"n{n}", lambda: self.votes, record, NEW, lambda: DATE + int(self.now))
 
     def form_ring(self, *members: int, quorate: bool = True) -> None:
         """Let these nodes form a ring and pass its barrier."""
@@ -164,12 +166,33 @@ def test_one_member_that_has_all_confirmations_is_enough() -> None:
 
 
 def test_a_change_is_kept_only_after_all_disks_have_stored_it() -> None:
-    """No member reports the change as kept until every member's disk has stored the confirmation."""
+    """No member reports the change as kept while a working disk has not stored the confirmation."""
     ring = Ring()
     ring.slow = {2}
-    ring.run(10.0)
+    ring.run(STEADY + DISK_PATIENCE - 0.1)
     assert ring.seen == {1: [], 2: [], 3: []}
     assert ring.nodes[1].record.state is TrialState.AGREED
+
+
+@pytest.mark.parametrize(
+    "votes, failed, kept",
+    [
+        ((1, 1, 1), {1}, True),
+        ((1, 1, 1), {2, 3}, False),
+        ((1, 2, 1), {2}, False),  # half of the votes can be quorate too
+        ((1, 0, 0), {2, 3}, True),
+        ((1, 0, 1, 2), {2}, True),  # node 4 is absent, and the ring has the arbiter's vote
+        ((1, 1, 1, 1), {2}, False),
+    ],
+)
+def test_failed_disks_hold_up_a_change_only_if_their_votes_are_needed(
+    votes: tuple[int, ...], failed: set[int], kept: bool
+) -> None:
+    ring = Ring()
+    ring.votes, ring.slow = dict(enumerate(votes, 1)), failed
+    ring.run(STEADY + DISK_PATIENCE + 0.1)
+    assert ring.seen == {node: [ChangeKept()] * kept for node in (1, 2, 3)}
+    assert ring.nodes[1].missing() == tuple(f"n{node} cannot write to its disk" for node in sorted(failed) if not kept)
 
 
 def test_a_member_that_had_an_older_text_before_must_store_it_too() -> None:
@@ -180,7 +203,7 @@ def test_a_member_that_had_an_older_text_before_must_store_it_too() -> None:
         trial.on_synchronized(dict.fromkeys((1, 2, 3), TrialState.NONE), frozenset({1, 3}), ring.now)
     ring.start_trials()
     ring.slow = {2}
-    ring.run(10.0)
+    ring.run(STEADY + DISK_PATIENCE - 0.1)
     assert ring.seen == {1: [], 2: [], 3: []}
 
 
@@ -241,14 +264,14 @@ def test_a_restarted_node_continues_the_trial() -> None:
 def test_the_record_of_another_text_is_ignored() -> None:
     """A recorded trial is ignored if the configuration file was changed while the daemon was off."""
     record = TrialRecord(hashlib.sha256(b"other").digest(), TrialState.OPEN, DATE, 60, (1, 2), (), b"old")
-    assert not Trial(1, str, record, NEW, lambda: DATE).is_open
+    assert not Trial(1, str, dict, record, NEW, lambda: DATE).is_open
 
 
 def test_a_returning_node_receives_the_trial() -> None:
     """A node that missed the change receives its trial, so that it can roll back with the others."""
     ring = Ring()
     ring.form_ring(1, 2)
-    late = ring.nodes[3] = Trial(3, lambda n: f"n{n}", NOTHING, hashlib.sha256(b"old").digest(), lambda: DATE)
+    late = ring.nodes[3] = Trial(3, lambda n: f"n{n}", dict, NOTHING, hashlib.sha256(b"old").digest(), lambda: DATE)
     for node in (1, 2, 3):
         ring.nodes[node].on_ring((1, 2, 3), 99, ring.now)
         ring.nodes[node].on_verdict(True, ring.now)
