@@ -11,10 +11,11 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.client import Client, Conflict, NoQuorum, Timeout, UsageError
+from clusterd.client import Client, Conflict, Failed, NoQuorum, Timeout, UsageError
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
+    from clusterd.state.node_paths import NodePaths
     from quorum.options import QuorumOptions
 
 LOCK = "restart"
@@ -32,9 +33,10 @@ def restart(context: CommandContext) -> int:
     wait: float | None = context["wait"]
     with context.client() as client, ExitStack() as held:
         _check_dlm(client)
-        _check_disk(client)
+        _check_disk(client, where)
         _wait_for_turn(client, held, None if wait is None else time.monotonic() + wait)
         _check_dlm(client)  # the wait may have taken hours
+        _check_disk(client, where)
         started = service.restart(where)
     text = f"clusterd was restarted, pid {started.pid}"
     context.print_answer({"pid": started.pid, "systemd": started.systemd, "changed": [text]}, lambda: text)
@@ -54,13 +56,18 @@ def _check_dlm(client: Client) -> None:
         )
 
 
-def _check_disk(client: Client) -> None:
+def _check_disk(client: Client, where: NodePaths) -> None:
     """Raise Conflict if the daemon cannot write to its disk. It needs the disk to start, but not to keep running."""
+    from clusterd.host import disk_probe
+
+    text = "this node cannot write to its disk, so it could not join again"
+    hint = "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`"
     if client.status()["store"]["state"] == "disk_error":
-        raise Conflict(
-            "this node cannot write to its disk, so it could not join again; nothing was changed",
-            "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`",
-        )
+        raise Conflict(f"{text}; nothing was changed", hint)
+    try:
+        disk_probe.time_writes(where.state, 1)  # an idle daemon may not have noticed yet
+    except Failed as error:
+        raise Conflict(f"{text} ({error.message}); nothing was changed", hint) from None
 
 
 def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> None:

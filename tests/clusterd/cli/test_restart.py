@@ -9,9 +9,11 @@ import pytest
 
 from clusterd.cli.cluster import host, restart
 from clusterd.cli.cluster.restart import find_missing
-from clusterd.client import Client, UsageError
+from clusterd.client import Client, Failed, UsageError
 from clusterd.control.responses.status import Status
+from clusterd.host import disk_probe
 from clusterd.setup.processes import service
+from clusterd.state.node_paths import NodePaths
 from quorum.options import QuorumOptions
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
@@ -79,7 +81,8 @@ def test_a_node_restarts_only_if_it_may_fail(spare: list[int], obstacle: str, mi
 def restarts(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     """Record restarts instead of carrying them out. The cluster can always spare the node."""
     done: list[object] = []
-    monkeypatch.setattr(host, "checked_paths", lambda context: None)
+    monkeypatch.setattr(host, "checked_paths", lambda context: NodePaths())
+    monkeypatch.setattr(disk_probe, "time_writes", lambda *_: [0.0])
     monkeypatch.setattr(restart, "_wait_for_turn", lambda *_: None)
     monkeypatch.setattr(service, "restart", lambda place: done.append(place) or service.Started(True, 1))
     return done
@@ -109,3 +112,13 @@ def test_a_node_with_a_failed_disk_is_not_restarted(ctl: Ctl, node: ServedNode, 
     answer["store"]["state"] = "disk_error"
     node.backend.status = lambda: answer
     assert (ctl("restart").status, restarts) == (6, [])
+
+
+def test_a_full_disk_that_the_daemon_has_not_noticed_prevents_the_restart(
+    ctl: Ctl, restarts: list[object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An idle daemon tries its disk only every 30 seconds, and a single node never does."""
+    monkeypatch.setattr(disk_probe, "time_writes", Mock(side_effect=Failed("/state: No space left on device")))
+    answer = ctl("restart")
+    assert (answer.status, restarts) == (6, [])
+    assert "No space left on device" in answer.err
