@@ -189,6 +189,8 @@ class Daemon:
         options.state.mkdir(mode=0o750, parents=True, exist_ok=True)
         if local is None:
             mark_lost_store(options.state, self._files.identity)
+        elif not local.empty_tree:
+            mark_lost_store(options.state, None)
         self._store = Store(options.state / "store")
         image = self._store.open()
         self.history = History(self._store.root / HISTORY, self._log)

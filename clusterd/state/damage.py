@@ -154,15 +154,17 @@ def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object
             os.close(lock)
 
 
-def mark_lost_store(state: Path, identity: bytes) -> None:
+def mark_lost_store(state: Path, identity: bytes | None) -> None:
     """Leave a trace of the store if its whole directory has disappeared since this node last ran. Raises OSError.
 
     Call this before the store is opened. Without a trace, it would count as new, and a single node would begin an empty
     tree. Joining, leaving and restoring remove the spare of the identity together with the store.
+
+    identity: this node's private key; None in local mode, which does not read it.
     """
     store = state / "store"
     is_gone = not any((store / name).exists() for name in ("LOCK", "CURRENT", "MARKER"))
-    if is_gone and read_spare(state / IDENTITY) == identity:
+    if is_gone and (spare := read_spare(state / IDENTITY)) is not None and identity in (None, spare):
         store.mkdir(0o700, exist_ok=True)
         write_durably(store / "CURRENT", b"")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,25 @@ def network_sockets(pid: int) -> set[str]:
 def small_files(cluster: Cluster, node: int) -> dict[str, bytes]:
     """Return the content of the state directory, except the store."""
     return {path.name: path.read_bytes() for path in cluster.state_dir(node).iterdir() if path.is_file()}
+
+
+def test_local_mode_does_not_hide_that_the_store_is_gone(lab: Callable[..., Cluster]):
+    """It would leave a new store behind, with which the next ordinary start would begin an empty tree."""
+    cluster = lab(1)
+    cluster.stop(1)
+    shutil.rmtree(cluster.state_dir(1) / "store")
+    done = subprocess.run(local_command(cluster, 1), cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode
+    cluster.start(1)
+    assert cluster.status(1)["store"]["state"] == "damaged"
+
+
+def test_a_store_that_is_gone_can_be_replaced_by_an_empty_tree(lab: Callable[..., Cluster], tmp_path: Path):
+    cluster = lab(1)
+    cluster.stop(1)
+    shutil.rmtree(cluster.state_dir(1) / "store")
+    with run_locally(cluster, 1, tmp_path / "log", "--empty-tree"), cluster.client(1) as client:
+        client.put("file", b"new")
 
 
 @pytest.mark.system
