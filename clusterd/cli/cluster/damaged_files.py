@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 from cfs.io.generations import StoreBusy
@@ -74,8 +74,20 @@ class StoppedNode:
         """Return why the daemon cannot start, and the next step; "" if its files are not the reason."""
         if self._is_left_to_corosync() and (last := self._read_import()) and not last.finished:
             return progress.describe_incomplete(last.target)
+        if stuck := self.find_stuck_daemon():
+            return f"{stuck.message}: {stuck.hint}"
         found = self.find_damage()
         return printable(f"{found[0].text}: {found[0].hint()}") if found else ""
+
+    def find_stuck_daemon(self) -> Conflict | None:
+        """Return an error if its last daemon still waits for a disk, so that no other one can start."""
+        pid = None
+        with suppress(OSError), self.rights():
+            pid = service.find_stuck_daemon(self.files.state)
+        if pid is None:
+            return None
+        hint = f"check the disk of {self.files.state} and the kernel log; once it responds, run `clusterctl start`"
+        return Conflict(f"clusterd (pid {pid}) waits for a disk", hint)
 
     def repair(self, found: list[Damage], steps: Steps) -> None:
         """Replace the damaged files. Raises Denied, OSError, and StoreBusy if the daemon runs."""

@@ -69,6 +69,9 @@ def start(context: CommandContext) -> int:
     from clusterd.setup.undo import unfinished_join
 
     where, steps = checked_paths(context), Steps(context)
+    node = context.stopped_node()
+    if node is not None and (stuck := node.find_stuck_daemon()) and service.running_pid(where) is None:
+        raise stuck  # first, because the next steps may write to that disk
     if where.config.exists():
         # The socket's directory is lost at reboot, and the others may contain files copied by root.
         where.make_directories()

@@ -17,6 +17,7 @@ from clusterd.control import sockets
 from clusterd.control.server.credentials import WEB_USER, peer_of
 from clusterd.host import proxmox
 from clusterd.host.deadlines import systemctl as systemctl
+from clusterd.host.process_stat import read_stat
 from clusterd.setup.processes import detached, mount_point, replaced_units
 from clusterd.setup.processes.program import module_command
 from clusterd.state.node_paths import NodePaths
@@ -246,6 +247,21 @@ def running_pid(place: NodePaths) -> int | None:
 def process_id(place: NodePaths) -> int | None:
     """Return the daemon's process id, or None. Under systemd, this also finds a daemon that hangs or is starting."""
     return (_unit_pid() if uses_systemd(place) else None) or running_pid(place)
+
+
+def find_stuck_daemon(state: Path) -> int | None:
+    """Return the id of a process that has locked the store in this state directory, and waits for a disk; else None.
+
+    Even a killed daemon keeps the lock until its last thread has left the kernel. This does not take the lock, because
+    a daemon that starts meanwhile would fail.
+    """
+    with contextlib.suppress(OSError):
+        inode = (state / "store" / "LOCK").stat().st_ino
+        for line in Path("/proc/locks").read_text().splitlines():
+            _, kind, _, _, pid, file, *_ = line.split()  # on btrfs, the device in `file` differs from that of `stat`
+            if kind == "FLOCK" and file.endswith(f":{inode}") and read_stat(pid).state in ("D", "Z"):
+                return int(pid)
+    return None
 
 
 def has_stopped_cleanly(place: NodePaths) -> bool:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from clusterd.cli.cluster import host
+from clusterd.cli.cluster import damaged_files, host
+from clusterd.cli.context import CommandContext
 from clusterd.setup.processes import service
+from clusterd.state.node_paths import NodePaths
 from tests.clusterd.cli.conftest import Ctl
 
 GONE = 1 << 23  # no process has this id
@@ -41,3 +44,17 @@ def test_a_daemon_that_does_not_reply(
     answer = ctl("stop")
     assert answer.status == status
     assert text in answer.out + answer.err
+
+
+@pytest.mark.parametrize(("command", "status"), [("status", 3), ("start", 6)])
+def test_a_daemon_that_still_waits_for_its_disk_is_named(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, command: str, status: int
+) -> None:
+    """Until it has ended, `start` cannot work."""
+    place = NodePaths(tmp_path / "corosync.conf", tmp_path, str(tmp_path / "socket"))
+    monkeypatch.setattr(host, "checked_paths", lambda _: place)
+    monkeypatch.setattr(damaged_files, "node_paths", lambda *_: place)
+    monkeypatch.setattr(CommandContext, "stopped_node", lambda self: damaged_files.StoppedNode(self))
+    monkeypatch.setattr(service, "find_stuck_daemon", lambda _: 7)
+    answer = ctl(command, "--socket", place.socket)
+    assert (answer.status, "clusterd (pid 7) waits for a disk" in answer.err) == (status, True)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -11,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.setup.processes.service import find_stuck_daemon
 from tests.clusterd.qnetd.conftest import arbiter
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
@@ -102,3 +105,22 @@ def test_a_node_with_a_read_only_file_system_gives_way(arbitrated: Cluster, disk
     """As after an I/O error, ext4 refuses all writes until it is mounted again."""
     run("mount", "-o", "remount,abort", disk)
     writes_again(arbitrated)
+
+
+def test_the_votes_of_a_node_that_gives_way_can_be_taken(arbitrated: Cluster, disk: Path) -> None:
+    """The node then joins the other one again, but cannot store that the change was confirmed."""
+    with frozen(disk):
+        writes_again(arbitrated)
+        code, answer, _ = arbitrated.ctl(2, "set-votes", "n1", "0")
+        assert (code, answer["confirmed"], arbitrated.status(2)["quorum"]["members"]) == (0, True, [1, 2])
+
+
+def test_a_daemon_that_waits_for_its_disk_after_it_was_killed_is_found(arbitrated: Cluster, disk: Path) -> None:
+    """It still holds the lock of the store, so no other one can start."""
+    pid = arbitrated.pid(1)
+    assert find_stuck_daemon(disk) is None
+    with frozen(disk):
+        writes_again(arbitrated)
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: find_stuck_daemon(disk) == pid, "the stuck process")
+    wait_until(lambda: find_stuck_daemon(disk) is None, "its end")
