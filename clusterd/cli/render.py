@@ -14,6 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from clusterd.cli.output import format_moment, format_since, format_size, printable
+from clusterd.handlers.wording import describe_presence
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, SetAside
@@ -162,7 +163,7 @@ def nodes(rows: list[Node]) -> RenderableType:
             str(node["id"]),
             str(node["votes"]),
             f"{node['name']} (local)" if node["local"] else node["name"],
-            Text(f"online{behind}", GOOD) if node["online"] else Text("offline", BAD),
+            Text(f"online{behind}", GOOD) if node["online"] else Text(describe_presence(node), BAD),
             ", ".join(node["addresses"]),
         )
     waiting = [

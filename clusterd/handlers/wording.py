@@ -1,8 +1,12 @@
-"""Writes numbers and lists of names as words."""
+"""Writes numbers, lists of names and the states of nodes as words."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
 
 _NUMBERS = ("none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve")
 
@@ -16,3 +20,11 @@ def join_names(names: Sequence[str], last: str = " and ") -> str:
     if len(names) > 5:
         return f"{', '.join(names[:3])} and {len(names) - 3} more"
     return last.join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+def describe_presence(node: Node) -> str:
+    """Return whether a node is online, and the reason if it stays outside the ring because of its disk."""
+    if node["online"]:
+        return "online"
+    why = node.get("gives_way")
+    return "offline" if why is None else f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"

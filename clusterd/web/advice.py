@@ -6,7 +6,14 @@ from collections.abc import Sequence
 from typing import Any, Literal
 
 from clusterd.control.responses.status import Link, Status
-from clusterd.handlers.device_summary import describe_votes, missing_vote, needed_holders, setup_command
+from clusterd.handlers.device_summary import (
+    cannot_write,
+    describe_disk,
+    describe_votes,
+    missing_vote,
+    needed_holders,
+    setup_command,
+)
 from clusterd.web.absence import silent_since
 
 
@@ -42,6 +49,8 @@ def describe_arbiter(status: Status) -> dict[str, Any] | None:
         **device,
         "why_no_vote": missing_vote(status, device),
         "explained_votes": describe_votes(status, device),
+        "disk": describe_disk(device),
+        "cannot_write": cannot_write(device),
         "needed": needed_holders(status, device),
         "fix": setup_command(device) if device["state"] == "refused" else "",
         "voters": [node["name"] for node in status["nodes"] if "V" in (node.get("qdevice") or "").split(",")],

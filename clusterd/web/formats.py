@@ -8,6 +8,8 @@ from typing import Any
 
 from markupsafe import Markup, escape
 
+from clusterd.handlers.wording import describe_presence
+
 UNKNOWN = "-"
 
 
@@ -111,6 +113,7 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "milliseconds": milliseconds,
     "size": size,
     "percent": percent,
+    "presence": describe_presence,
     "with_code": with_code,
     "line_kind": line_kind,
 }

@@ -165,6 +165,16 @@ def test_a_node_that_keeps_failing_shows_when_it_may_return():
     assert re.search(r"\nn3 keeps failing: may rejoin once stable for 4 s \(at \d\d:\d\d:\d\d\)\n", text)
 
 
+@pytest.mark.parametrize(
+    "why, state",
+    [(None, "offline"), ("disk_failed", "offline: disk failed"), ("disk_recovering", "offline: disk recovering")],
+)
+def test_a_node_that_gives_way_is_shown_with_the_reason(why: Any, state: str):
+    rows = FakeBackend().status()["nodes"]
+    rows[2] |= {"online": False, "gives_way": why}
+    assert f"  {state}  " in drawn(render.nodes(rows))
+
+
 def test_eight_links_fit_a_terminal():
     """Long columns are wrapped, and no address is lost."""
     backend = FakeBackend()

@@ -84,6 +84,21 @@ def test_an_arbiter_that_refuses_the_node_is_shown_with_its_fix(node: ServedNode
     assert "not for this part of the cluster" in Browser(node.path).get("/").text
 
 
+def test_the_disk_of_the_arbiter_is_shown(node: ServedNode, monkeypatch: pytest.MonkeyPatch):
+    witness = {"holders": [], "reason": None, "wait_s": 0.0, "can_write": False, "has_record": True}
+    status, device = node.backend.status, {**DEVICE, "state": "connected", "witness": witness}
+    monkeypatch.setattr(node.backend, "status", lambda: {**status(), "qdevice": device})
+    assert '<strong class="error">cannot be written; has a record' in Browser(node.path).get("/nodes").text
+
+
+@pytest.mark.parametrize("page", ["/", "/nodes", "/nodes/n3"])
+def test_a_node_that_gives_way_is_shown_with_the_reason(node: ServedNode, monkeypatch: pytest.MonkeyPatch, page: str):
+    status = node.backend.status()
+    status["nodes"][2] |= {"online": False, "gives_way": "disk_failed"}
+    monkeypatch.setattr(node.backend, "status", lambda: status)
+    assert ">offline: disk failed<" in Browser(node.path).get(page).text
+
+
 def test_a_cluster_without_an_arbiter_has_none_to_describe():
     assert describe_arbiter(status_of(3)) is None
 
