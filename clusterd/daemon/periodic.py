@@ -126,7 +126,7 @@ class PeriodicTasks:
             await self._check_backup()
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
-            await self._check_disk()
+        await self._check_disk()
         # Renewal waits until this host has joined, because a failed join must not change the cluster's certificates.
         if self._loop.time() >= self._renew_at and not self._unsettled.pending and self._exists(AUTHORITY):
             self._renew_at = self._loop.time() + RENEWAL_INTERVAL

@@ -229,6 +229,8 @@ class DeviceClient:
         """Close the connection and start a new one at once, for example with new credentials."""
         if not isinstance(self._phase, Pause):
             self._close(reason, now)
+        if self._status.state == "refused":  # that was the answer to the previous credentials or settings
+            self._status = ClientStatus("connecting", now, reason)
         self._hurry(now)
 
     def close(self, now: float) -> None:

@@ -130,6 +130,7 @@ async def test_new_credentials_lead_to_a_new_connection(authority: Authority, ar
         assert shell.client.status().state == "refused"  # so `clusterctl status` recommends to set it up again
     shell.files[PATH] = SimpleNamespace(data=authority.credentials("test"))
     shell.connection.on_tree_change()
+    assert (shell.client.status().state, shell.client.status().reason) == ("connecting", "the credentials have changed")
     await shell.until(lambda: shell.client.vote.cast)
     shell.connection.close()
 

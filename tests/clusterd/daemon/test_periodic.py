@@ -77,6 +77,19 @@ async def test_a_thread_reads_the_addresses(monkeypatch: pytest.MonkeyPatch):
     assert len(asked) == 1 and asked[0] is not threading.current_thread()
 
 
+async def test_freed_space_is_noticed_at_the_next_check(monkeypatch: pytest.MonkeyPatch):
+    disk = SimpleNamespace(f_bavail=0, f_frsize=4096)
+    monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
+    monkeypatch.setattr(periodic.os, "statvfs", lambda _: disk)
+    seen = started([], reports=(reports := {}))
+    try:
+        await wait_until_async(lambda: reports.get("disk space"))
+        disk.f_bavail = 1 << 30
+        await wait_until_async(lambda: reports["disk space"] is None)
+    finally:
+        seen.close()
+
+
 async def test_a_failed_renewal_is_repeated_soon(monkeypatch: pytest.MonkeyPatch):
     """After a removal the old certificates must be replaced, even if the tree is read-only at first."""
     tries: list[list[str]] = []
