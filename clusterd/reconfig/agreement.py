@@ -583,7 +583,7 @@ class Agreement:
             self._change = None
             self._drop_record(change)
             silent = ", ".join(self._name_of(n) for n in change.members if n not in change.agreed)
-            self._conclude(change, [f"{silent} did not respond within {_DEADLINE:.0f} s: nothing was changed"])
+            self._conclude(change, [f"{silent} did not respond within {_DEADLINE:.0f} s: check the disk there"])
             self._propose_again()
 
     def _conclude(self, change: _Change, reasons: list[str], unknown: bool = False) -> None:
