@@ -149,7 +149,8 @@ def _unconfirmed(answer: Status) -> list[tuple[str, str]]:
         return []
     left = round(trial["until"] - answer["time"])
     missing = "; ".join(trial["missing"]) or "waiting for the last confirmations"
-    return [("Unconfirmed", f"{f'{left} s left' if left > 0 else 'rolling back'}: {missing}")]
+    state = "stays active" if trial.get("stays") else f"{left} s left" if left > 0 else "rolling back"
+    return [("Unconfirmed", f"{state}: {missing}")]
 
 
 def nodes(rows: list[Node]) -> RenderableType:

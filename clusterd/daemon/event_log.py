@@ -238,7 +238,7 @@ class EventLog:
 
     def _log_unconfirmed(self, version: int, left: float) -> None:
         trial = self._node.trial_coordinator.trial
-        if trial.is_open and self._node.active_config.config.config_version == version:
+        if trial.is_open and not trial.waits_for_disk and self._node.active_config.config.config_version == version:
             why = f": {'; '.join(missing)}" if (missing := trial.missing()) else ""
             self._log.warning(
                 f"config: version {version} will be rolled back in {left:.0f} s: not confirmed by all nodes{why}"

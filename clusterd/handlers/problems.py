@@ -183,9 +183,11 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
         left = round(trial["until"] - status["time"])
         ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
         missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
+        step = "To roll it back at once: clusterctl undo" if quorum["quorate"] and left > 0 else None
+        if trial.get("stays"):
+            ends, step = "stays active, but blocks other changes", "Repair that disk"
         text = f"configuration version {cluster['config_version']} {ends}{missing}"
-        undo = "To roll it back at once: clusterctl undo" if quorum["quorate"] and left > 0 else None
-        found.append(warning("in force", None, text, undo, code="config_unconfirmed"))
+        found.append(warning("in force", None, text, step, code="config_unconfirmed"))
     return found
 
 

@@ -222,11 +222,14 @@ class NodeViews:
         coordinator = self._node.trial_coordinator
         if not coordinator.trial.is_open:
             return None
-        return {
+        trial: Trial = {
             "until": float(coordinator.trial.record.until),
             "missing": list(coordinator.trial.missing()),
             "changed": list(coordinator.changed),
         }
+        if coordinator.trial.waits_for_disk:
+            trial["stays"] = True
+        return trial
 
     def _last_trial(self) -> LastTrial | None:
         last = self._node.trial_coordinator.last

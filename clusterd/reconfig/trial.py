@@ -135,6 +135,11 @@ class Trial:
         """True if the active configuration is on trial."""
         return self.record.state in (TrialState.OPEN, TrialState.AGREED)
 
+    @property
+    def waits_for_disk(self) -> bool:
+        """True if all members have sent FINE, so that there is no rollback, but one of them cannot store that."""
+        return self.record.state is TrialState.AGREED and bool(self._unstored)
+
     def resume(self, steady: float, now: float) -> None:
         """Resume the trial of the previous process, if there was one."""
         self._steady = steady

@@ -95,11 +95,13 @@ class Trial(TypedDict):
     until:   Unix time by which all nodes must confirm the change. Otherwise, it is rolled back.
     missing: one sentence for each missing confirmation.
     changed: the settings that it changes; empty if this node has restarted since. Older daemons omit it.
+    stays:   present if the change works on all nodes and only a disk delays its end. It is then never rolled back.
     """
 
     until: float
     missing: list[str]
     changed: NotRequired[list[str]]
+    stays: NotRequired[bool]
 
 
 class LastTrial(TypedDict):

@@ -224,6 +224,15 @@ def test_unconfirmed_change():
     assert found["text"] == "configuration version 1 will be rolled back in 43 s: no contact with n3"
 
 
+def test_a_change_that_only_waits_for_a_disk_is_not_said_to_be_rolled_back():
+    status = FakeBackend().status()
+    status["cluster"]["trial"] = {"until": 1.0, "missing": ["n3 cannot write to its disk"], "stays": True}
+    (found,) = problems.quorum_problems(status, {})
+    assert (
+        found["text"] == "configuration version 1 stays active, but blocks other changes: n3 cannot write to its disk"
+    )
+
+
 @pytest.mark.parametrize(
     "data",
     [

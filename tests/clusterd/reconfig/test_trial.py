@@ -193,6 +193,7 @@ def test_failed_disks_hold_up_a_change_only_if_their_votes_are_needed(
     ring.run(STEADY + DISK_PATIENCE + 0.1)
     assert ring.seen == {node: [ChangeKept()] * kept for node in (1, 2, 3)}
     assert ring.nodes[1].missing() == tuple(f"n{node} cannot write to its disk" for node in sorted(failed) if not kept)
+    assert ring.nodes[1].waits_for_disk != kept
 
 
 def test_a_member_that_had_an_older_text_before_must_store_it_too() -> None:
