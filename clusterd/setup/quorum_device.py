@@ -255,6 +255,8 @@ def set_up(
         _wait_for_votes(client)  # the arbiter's first record follows the key
     except ClientError as error:
         warn(f"the arbiter is set up, but {error.message}; run `clusterctl status`")
+    except KeyboardInterrupt:
+        warn("the arbiter is already set up, so nothing is undone")
 
 
 def complete(client: Client, arbiter: Arbiter, report: ReportStep) -> None:

@@ -206,6 +206,14 @@ def test_a_repetition_confirms_the_key_that_a_power_failure_has_left(
     assert "Done." in ctl("qdevice", "setup", "10.0.0.9").out and confirmed
 
 
+def test_an_interruption_after_the_last_step_is_no_failure(
+    ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(quorum_device, "renew_key", lambda _: signal.raise_signal(signal.SIGINT))
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    assert run.status == 0 and "Done." in run.out
+
+
 def test_a_dry_run_checks_the_token(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise Denied("the token has expired")
