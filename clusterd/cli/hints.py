@@ -44,6 +44,8 @@ def _without_daemon(context: CommandContext, error: NoDaemon, reason: str) -> st
     if "CLUSTERD_SOCKET" in os.environ or any(context.options[name] for name in ("socket", "node")):
         return error.hint
     hint, as_root = error.hint, " as root" if os.geteuid() else ""
+    if error.reason == "silent":
+        return f"{hint}; if it stays that way, run `clusterctl stop && clusterctl start`{as_root}"
     if reason == "not_started" and is_missing(CONFIG_FILE):
         from clusterd.setup.migration import programs
 

@@ -76,14 +76,14 @@ def start(context: CommandContext) -> int:
         # The socket's directory is lost at reboot, and the others may contain files copied by root.
         where.make_directories()
     unfinished_join.restore_at_start(where, steps)  # roll back a join interrupted by a power failure
-    node = context.stopped_node() if service.running_pid(where) is None else None
+    was_running = service.responding_pid(where) is not None
+    node = None if was_running else context.stopped_node()
     if node is not None and (damaged := node.find_damage()):
         raise Conflict(damaged[0].text, damaged[0].hint())
     if create.read_own_config(where) is None:
         raise Conflict("this host is not in a cluster", "run `clusterctl create NAME` or `clusterctl add ADDR`")
     for obstacle in service.find_obstacles(where):
         steps.warn(obstacle)
-    was_running = service.running_pid(where) is not None
     started = service.start(where)  # also starts the other services, if necessary
     text = f"clusterd {'is already running' if was_running else 'was started'}, pid {started.pid}"
     answer = {

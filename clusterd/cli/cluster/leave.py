@@ -119,7 +119,8 @@ def leave(context: CommandContext) -> int:
                 _check_may_leave(client, name, bool(context["force"]), alone)
         except NoDaemon as error:
             if not alone:
-                hint = "run `clusterctl start`; or add --alone, then run `clusterctl delnode` on another node"
+                start = "clusterctl stop && clusterctl start" if error.reason == "silent" else "clusterctl start"
+                hint = f"run `{start}`; or add --alone, then run `clusterctl delnode` on another node"
                 text = "this node's daemon does not respond, so it cannot ask the other nodes to remove this node"
                 raise NoDaemon(text, hint) from error
     if context["dry-run"]:

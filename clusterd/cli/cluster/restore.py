@@ -30,12 +30,14 @@ def restore(context: CommandContext) -> int:
     from clusterd.state.node_paths import node_paths
 
     backup = _read(context)
+    into_cluster = bool(context["PATH"])
     try:
         with context.client() as client:
-            if context["PATH"] or not client.status()["cluster"].get("standalone"):
+            into_cluster = into_cluster or not client.status()["cluster"].get("standalone")
+            if into_cluster:
                 return _restore_files(context, client, backup)
-    except NoDaemon:
-        if context["PATH"] or any(context.options[name] for name in ("node", "lab")):
+    except NoDaemon as error:
+        if into_cluster or error.reason == "silent" or any(context.options[name] for name in ("node", "lab")):
             raise
     place = node_paths(context["config"], context["state"], context.socket())
     place.check_permission()

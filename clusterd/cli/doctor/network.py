@@ -38,6 +38,8 @@ def ports(facts: NodeFacts) -> Finding:
     """Check that the daemon has opened each link's UDP port or, if it is not running, that the ports are free."""
     if facts.config is None:
         return skipped("no valid configuration")
+    if facts.status is None and facts.is_hung:  # it has the ports, but cannot tell its process id
+        return skipped("no daemon")
     try:
         bound = sockets.udp_sockets()
     except OSError as error:

@@ -238,9 +238,19 @@ def _stop_listener(place: NodePaths) -> None:
 def running_pid(place: NodePaths) -> int | None:
     """Return the daemon's process id, or None if it does not reply."""
     try:
+        return responding_pid(place)
+    except NoDaemon:
+        return None
+
+
+def responding_pid(place: NodePaths) -> int | None:
+    """Return the daemon's process id, or None if it is not running. Raises NoDaemon if it hangs."""
+    try:
         with Client(place.socket, name="clusterctl") as client:
             return client.status()["node"]["pid"]
-    except NoDaemon:
+    except NoDaemon as error:
+        if error.reason == "silent":
+            raise
         return None
 
 

@@ -195,6 +195,7 @@ def test_port_used_by_another_process(tmp_path: Path):
         assert found.state == "problem"
         assert f"link 0: UDP port {port} of 127.77.0.1 is used by " in found.message
         assert f"(pid {os.getpid()})" in found.message
+        assert network.ports(patient(tmp_path, text, running=False, is_hung=True)).skipped == "no daemon"
         assert sockets.socket_owners([one.inode for one in sockets.udp_sockets() if one.port == port]).keys() == {
             os.getpid()
         }
