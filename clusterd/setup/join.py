@@ -175,7 +175,7 @@ class JoinAttempt:
         If the cluster has already given this host its vote, the host stays a member instead. Raises Failed if the
         rollback fails.
         """
-        was_running = service.running_pid(self._place) is not None
+        was_running = service.responding_pid(self._place) is not None
         done = guard.clean_up_if_killed(lambda: self._roll_back(was_running, stopped=was_running))
         try:
             started = self._join(plan, guests, was_running)

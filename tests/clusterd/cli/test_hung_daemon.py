@@ -4,24 +4,25 @@ from __future__ import annotations
 
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from clusterd.cli.cluster import restore
-from clusterd.client import Client, protocol
-from clusterd.setup import create, leave
+from clusterd.client import Client, NoDaemon, protocol
+from clusterd.setup import create, join, leave
 from clusterd.setup.processes import service
 from clusterd.state import node_paths
 from tests.clusterd.cli.conftest import Ctl
 
 
+def hang(*_: object, **__: object) -> None:
+    raise protocol.no_answer("socket", 5.0)
+
+
 @pytest.mark.parametrize("words", ["start", "restart", "restore backup.age", "leave --dry-run"])
 def test_the_next_step_is_to_stop_it(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, words: str) -> None:
     """`clusterctl start` alone does nothing for such a daemon."""
-
-    def hang(*_: object, **__: object) -> None:
-        raise protocol.no_answer("socket", 5.0)
-
     place = SimpleNamespace(
         config=tmp_path / "none", state=tmp_path / "none", socket="socket", check_permission=lambda: None
     )
@@ -37,3 +38,12 @@ def test_the_next_step_is_to_stop_it(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, 
     monkeypatch.setattr(service, "start", lambda _: pytest.fail("it was started"))
     run = ctl(*words.split())
     assert run.status == 3 and "`clusterctl stop && clusterctl start`" in run.err, run
+
+
+def test_a_join_does_not_replace_its_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would continue with the files of the new cluster in place of its own."""
+    place: Any = SimpleNamespace(socket="socket")
+    monkeypatch.setattr(Client, "__init__", hang)
+    monkeypatch.setattr(join.guard, "clean_up_if_killed", lambda _: pytest.fail("the join has begun"))
+    with pytest.raises(NoDaemon):
+        join.JoinAttempt(place, place, place, place, print).run(place, ())

@@ -39,7 +39,7 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return the completed steps of a join that fails after the host has received its vote."""
     done: list[str] = []
     monkeypatch.setattr(guard, "clean_up_if_killed", lambda _: lambda: None)
-    monkeypatch.setattr(service, "running_pid", lambda _: None)
+    monkeypatch.setattr(service, "responding_pid", lambda _: None)
     monkeypatch.setattr(service, "start", lambda _: Started(systemd=False, pid=7))
     monkeypatch.setattr(join.JoinAttempt, "_roll_back", lambda *_: True)
     monkeypatch.setattr(join.JoinAttempt, "_complete", lambda _: done.append("complete"))
