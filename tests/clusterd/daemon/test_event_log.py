@@ -47,7 +47,7 @@ class Told:
             for link in (0, 1)
         ]
         self.history = ClusterLog()
-        self.trial = SimpleNamespace(is_open=False, missing=lambda: ("no contact with hp3",))
+        self.trial = SimpleNamespace(is_open=False, waits_for_disk=False, missing=lambda: ("no contact with hp3",))
         config = SimpleNamespace(me=1, votes={1: 1, 2: 1, 3: 1}, name_of="hp{}".format, config_version=2)
         node: Any = SimpleNamespace(
             me=1,
