@@ -8,16 +8,15 @@ in memory, so they need neither a password nor quorum.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
-from typing import Protocol
+from collections.abc import Callable
 
 from cfs.node_status.service import ValueChanged
-from cfs.tree.state import TreeState
 from clusterd.admission import web_users
 from clusterd.admission.ended_sessions import EndedSessions
 from clusterd.admission.password import no_password
 from clusterd.admission.password_check import NotAdmitted, PasswordCheck
-from clusterd.admission.sessions import LIFETIME, Ticket, issue_ticket
+from clusterd.admission.session_keys import Cluster, SessionKeys
+from clusterd.admission.sessions import LIFETIME, MAX_AGE, Ticket, issue_ticket, start_of
 from clusterd.admission.web_users import ADMIN, ApiToken
 from clusterd.control.responses.cluster import LoggedIn, LoggedOut, WebLink
 from clusterd.control.server.credentials import WebUser
@@ -25,23 +24,12 @@ from transport.errors import Refused
 
 LINK_LIFETIME = 600.0
 """Seconds for which a one-time link is valid."""
+FINISH_WITHIN = 120.0
+"""Seconds for which a command stays valid after it has ended all sessions."""
 _MAX_LINKS = 16
 MAX_TOKEN_USES = 400
 """API tokens whose last use is published. More would not fit into a status value."""
 _USE_LINK = "run `clusterctl web` on a node for a link that works without a password"
-
-
-class Cluster(Protocol):
-    """The parts of a node that logins use. Implemented by clusterd/admission/node_adapter.py."""
-
-    @property
-    def state(self) -> TreeState:
-        """The current tree. Raises Refused while it is not readable."""
-        ...
-
-    def cluster_keys(self) -> Iterable[bytes]:
-        """Return the live cluster keys, the current one first. Removed nodes may still have the retired ones."""
-        ...
 
 
 class Login:
@@ -56,6 +44,7 @@ class Login:
         self, cluster: Cluster, passwords: PasswordCheck, ended: EndedSessions, wall: Callable[[], float]
     ) -> None:
         self._cluster = cluster
+        self._keys = SessionKeys(cluster)
         self._passwords = passwords
         self._ended = ended
         self._wall = wall
@@ -95,11 +84,32 @@ class Login:
             return None
         file = self._read(web_users.user_path(ticket.user))
         role = web_users.user_role(ticket.user, file)
-        if role is None or not ticket.is_valid(self._cluster.cluster_keys(), file, self._wall()):
+        now = self._wall()
+        is_finishing = now - ticket.issued < FINISH_WITHIN and ticket.is_valid(self._keys.finishing, file, now)
+        if role is None or not (is_finishing or ticket.is_valid(self._keys.current(), file, now)):
+            return None
+        if file and self._was_rewritten(ticket, now):
             return None
         if self._ended.has_ended(ticket.user, ticket.session_name):
             return None
         return WebUser(ticket.user, role)
+
+    def _was_rewritten(self, ticket: Ticket, now: float) -> bool:
+        """Return True if the user's file is newer than the session: the user was removed, and the file put back."""
+        entry = self._cluster.state.get(web_users.user_path(ticket.user))
+        written = 0.0 if entry is None else entry.mtime / 1e9
+        return written <= now and ticket.began_before(written)  # a wrong clock must not lock the user out
+
+    def extend(self, credential: str) -> str:
+        """Return a ticket that stays valid for FINISH_WITHIN if the keys change; "" for anything but a valid ticket.
+
+        It must not leave the daemon, because it could be renewed.
+        """
+        ticket = Ticket.parse(credential)
+        if ticket is None or self._user_of(ticket) is None:
+            return ""
+        file = self._read(web_users.user_path(ticket.user))
+        return issue_ticket(ticket.user, self._keys.finishing, file, self._wall(), ticket.session_name)
 
     def _require_tree(self) -> None:
         """Raise Refused while the tree is not readable, because then a valid secret looks like a wrong one."""
@@ -123,7 +133,7 @@ class Login:
         Raises NotAdmitted, and Refused while passwords are not readable.
         """
         if not user:
-            expires = self._links.pop(web_users.secret_digest(secret), 0.0)
+            expires = self._links.pop(self._link_digest(secret), 0.0)
             if self._wall() < expires:
                 return self._issue(ADMIN, self._read(web_users.user_path(ADMIN)))
             self._passwords.require_attempt(address)
@@ -162,9 +172,13 @@ class Login:
         """
         now = self._wall()
         role = web_users.user_role(user, file) or "viewer"
-        key = next(iter(self._cluster.cluster_keys()))
-        ticket = issue_ticket(user, key, file, now, session)
-        return {"ticket": ticket, "user": user, "role": role, "expires": now + LIFETIME}
+        ticket = issue_ticket(user, self._keys.current(), file, now, session)
+        expires = min(now + LIFETIME, start_of(session) + MAX_AGE) if session else now + LIFETIME
+        return {"ticket": ticket, "user": user, "role": role, "expires": expires}
+
+    def _link_digest(self, secret: str) -> str:
+        """Return the name under which a link is stored. It changes with the keys, so links end with the sessions."""
+        return web_users.secret_digest(f"{self._keys.local().hex()} {secret}")
 
     def create_link(self) -> WebLink:
         """Create a secret with which one browser can log in on this node as `admin`."""
@@ -173,5 +187,5 @@ class Login:
         while len(self._links) >= _MAX_LINKS:
             del self._links[next(iter(self._links))]
         secret = web_users.new_secret()
-        self._links[web_users.secret_digest(secret)] = now + LINK_LIFETIME
+        self._links[self._link_digest(secret)] = now + LINK_LIFETIME
         return {"secret": secret, "expires": now + LINK_LIFETIME}

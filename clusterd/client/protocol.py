@@ -213,8 +213,10 @@ def result_of(message: Mapping[str, Any]) -> Any:
 
 
 def event_of(message: Mapping[str, Any], node: int) -> Mapping[str, Any]:
-    """Return the event in a subscription's message. Raises Missed, or NoDaemon at the end of the subscription."""
+    """Return the event in a subscription's message. Raises Missed, or at its end Denied or NoDaemon."""
     event = message.get("event")
+    if isinstance(reason := message.get("end"), dict):
+        raise from_wire(reason)
     if not isinstance(event, dict):
         raise NoDaemon("the daemon ended the subscription", "", node)
     if event.get("slow"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -43,11 +44,11 @@ def all_routes(
     added = [(address, *page) for section in added_sections() for address, page in section.pages.items()]
     changing = change.ChangePages(commands, Measurements(changes.notify), dialogs)
     dialog = Page(callers, service, "dialog.html", changing.load_dialog)
-    ran = Page(callers, service, "command.html", changing.load_command)
+    ran = Page(callers, service, "command.html", changing.load_command, logged_out=changing.show_last_command)
 
     async def live(request: Request) -> Response:
         async with callers.client_for(request):
-            return stream(request, changes)
+            return stream(changes, partial(callers.wait_until_revoked, request, "read"))
 
     return [
         Route("/", Page(callers, service, "overview.html", overview.load).show),

@@ -5,6 +5,7 @@ The terminal of another node is reached through the web service there. Its certi
 authority, because it receives the user's credential.
 
 This module only passes messages on. clusterd/terminal/ asks the daemon whether the user may open a terminal.
+Each web service on the way closes the terminal when the user's session or API token ends.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import asyncio
 import contextlib
 import json
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from typing import Any
 
 from starlette.requests import Request
@@ -35,6 +36,8 @@ FORWARDED = "x-forwarded-for"
 """The header in which a node sends the address of the user's browser. It is ignored if no node has sent it."""
 MAX_MESSAGE = 64 * 1024
 """Maximum number of bytes in a message from a browser, as in clusterd/terminal/messages.py."""
+LAST_SECONDS = 4.0
+"""Seconds for which a terminal outlasts its session, so that `clusterctl delnode` can finish in it."""
 _CONNECT_TIMEOUT = 10.0
 _PIECE = 16 * 1024
 
@@ -79,13 +82,29 @@ class Terminals:
         with contextlib.suppress(WebSocketDisconnect):
             try:
                 if node["local"]:
-                    await _open_here(browser, credential, address)
+                    await self._until_revoked(browser, _open_here(browser, credential, address))
                 else:
-                    await _open_there(browser, node, credential, address, authority)
+                    await self._until_revoked(browser, _open_there(browser, node, credential, address, authority))
             except OSError as error:
                 await browser.send_bytes(f"No terminal on {name}: {error.strerror or error}\r\n".encode())
             if browser.application_state is WebSocketState.CONNECTED:
                 await browser.close()
+
+    async def _until_revoked(self, browser: WebSocket, terminal: Coroutine[Any, Any, None]) -> None:
+        """Run a terminal until it ends or its user is no longer an administrator. Raises the terminal's errors."""
+        running = asyncio.create_task(terminal)
+        tasks = running, asyncio.create_task(self._callers.wait_until_revoked(browser, "write"))
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([running], timeout=LAST_SECONDS)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        if running.cancelled():
+            await browser.send_bytes(b"\r\nYour session has ended. Log in again.\r\n")
+        else:
+            running.result()
 
 
 async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
@@ -110,7 +129,7 @@ async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
         await browser.send_bytes(first)
         await _pass_messages(browser, output(), send)
     finally:
-        writer.close()
+        writer.transport.abort()  # `close` would wait until the terminal has read everything
 
 
 async def _open_there(browser: WebSocket, node: Node, credential: str, address: str, authority: bytes) -> None:

@@ -27,6 +27,7 @@ from clusterd.control.requests import Lease, Request
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.client_requests import ClientRequests
 from clusterd.control.server.credentials import Peer, peer_of
+from clusterd.control.server.session import CHECK_INTERVAL, ENDING_SESSIONS, Session
 from clusterd.control.server.subscriptions import Subscription
 from clusterd.control.server.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError
@@ -81,7 +82,8 @@ class Connection(asyncio.Protocol):
         self._requests = ClientRequests(server, self)
         self._subscriptions: dict[int, Subscription] = {}
         self._greeted = False
-        self._credential = ""  # the ticket or token of the user for whom the process acts
+        self._session: Session | None = None  # of the user for whom the process acts
+        self._next_check: asyncio.TimerHandle | None = None
         self._valid_at = 0.0  # when it was last valid, on the loop's clock
         self._leased = False  # used for a lease: a command that runs as another user may have inherited the socket
         self._open = False
@@ -142,6 +144,8 @@ class Connection(asyncio.Protocol):
         self._drained.set()
         if self._deadline is not None:
             self._deadline.cancel()
+        if self._next_check is not None:
+            self._next_check.cancel()
         self._requests.cancel_all()
         for subscription in self._subscriptions.values():
             subscription.close()
@@ -186,8 +190,8 @@ class Connection(asyncio.Protocol):
         (self._server.readers_budget if self._shares_time else self._server.budget).call_soon(callback)
 
     def send(self, message: Mapping[str, Any], *more: Mapping[str, Any]) -> None:
-        if "event" in message and self._credential and self._act_for(self._credential) is not None:
-            self.close()  # a stream ends with the user's session
+        if "event" in message and self._session is not None and (refusal := self._check_user()) is not None:
+            self._end_session(refusal)
         if self._open and not self._transport.is_closing():  # asyncio would log a write to a lost connection
             data = frames.pack(message)
             self._transport.write(b"".join((data, *map(frames.pack, more))) if more else data)
@@ -218,6 +222,8 @@ class Connection(asyncio.Protocol):
 
         inside_node: True if the node may be reporting events, so that the next request must wait for its turn.
         """
+        if self._session is not None and not self._requests:
+            self._session.after_change()
         if not self._open or self._reading or self._pumping:
             return
         if inside_node:
@@ -319,18 +325,35 @@ class Connection(asyncio.Protocol):
         self.close()
 
     def _act_for(self, credential: object) -> dict[str, Any] | None:
-        """Take on the permissions of the user with this ticket or token. Return an error if it is not valid, else None.
+        """Take on the permissions of the user with this ticket or token. Return an error if it is not valid."""
+        if self._server.users is not None and isinstance(credential, str):
+            self._session = Session(self._server.users, credential)
+            self._watch_session()
+        return self._check_user()
 
-        Called again before each request and event, because the user may have been removed in the meantime.
-        """
-        users = self._server.users
+    def _watch_session(self) -> None:
+        """End silent streams and pending requests with their session."""
+        self._next_check = self._server.loop.call_later(CHECK_INTERVAL, self._watch_session)
+        if (self._subscriptions or self._requests) and self._session is not None and self._session.has_ended():
+            self._end_session(errors.make("DENIED", *_LOGGED_OUT, self._node.node_id))
+
+    def _end_session(self, refusal: dict[str, Any]) -> None:
+        """Send the reason to all streams and pending requests, then close the connection."""
+        for ident in self._subscriptions:
+            self.send({"sub": ident, "end": refusal})
+        self._requests.refuse_all(refusal)
+        self._open = False
+        self._transport.close()
+
+    def _check_user(self) -> dict[str, Any] | None:
+        """Return an error if the user's credential is not valid now. Called before each request and event."""
         try:
-            user = users.identify(credential) if users is not None and isinstance(credential, str) else None
+            user = None if self._session is None else self._session.identify()
         except ClusterError as error:
             return errors.describe(error, self._node.node_id)
         if user is None:
             return errors.make("DENIED", *_LOGGED_OUT, self._node.node_id)
-        self._credential, self._valid_at = str(credential), self._server.loop.time()
+        self._valid_at = self._server.loop.time()
         if user != self.caller.user:
             self.caller = replace(self.peer, user=user)
             if self._server.authority.may_change(self.caller):
@@ -375,7 +398,7 @@ class Connection(asyncio.Protocol):
                 "open another connection",
             )
             return
-        if self._credential and (refusal := self._act_for(self._credential)) is not None and not self._may_log(name):
+        if self._session is not None and (refusal := self._check_user()) is not None and not self._may_log(name):
             self.send({"id": ident, "error": refusal})
             return
         request: Request | None = None
@@ -399,6 +422,8 @@ class Connection(asyncio.Protocol):
             elif operation.stream:
                 self._subscribe(ident, operation, request)
             else:
+                if self._session is not None and name in ENDING_SESSIONS and self._is_service():
+                    self._session.before_change()
                 self._requests.add(ident, name, operation.run(self._node, request, self, ident), request)
         except ValidationError as error:
             self._refuse(ident, "USAGE", errors.first_problem(name, error), "")
@@ -406,6 +431,10 @@ class Connection(asyncio.Protocol):
             self.send({"id": ident, "error": errors.describe(error, self._node.node_id)})
         except Exception:
             self._requests.answer_bug(ident, name, request)
+
+    def _is_service(self) -> bool:
+        """Return True if the process is the web service or one of its commands, whose requests no user chooses."""
+        return self._server.authority.owner(self.peer) or self.peer.uid == self._server.authority.web
 
     def _denied_path(self, request: Request) -> str:
         """Return the reason for refusing a request that names a path to which the caller has no access, or ""."""

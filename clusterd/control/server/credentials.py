@@ -50,6 +50,10 @@ class WebUsers(Protocol):
         """
         ...
 
+    def extend(self, credential: str) -> str:
+        """Return a credential that outlasts a change of the cluster's keys for a short time, or "" (session.py)."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class Peer:

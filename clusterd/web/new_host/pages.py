@@ -164,7 +164,7 @@ class SetupPages:
         return response
 
     async def _live(self, request: Request) -> Response:
-        return stream(request, self._changes)
+        return stream(self._changes, asyncio.Event().wait)  # this process ends with the setup
 
     # -- commands --------------------------------------------------------------------------------------------
 

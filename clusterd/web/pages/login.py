@@ -11,7 +11,7 @@ from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, ClientError, Denied, Failed
 from clusterd.web.callers import COOKIE, end_session, start_session
-from clusterd.web.commands import Commands
+from clusterd.web.commands import LAST_SECONDS, Commands
 from clusterd.web.render import THEMES, render
 from clusterd.web.requests import address_of, read_form
 
@@ -66,7 +66,7 @@ class LoginPage:
     async def log_out(self, request: Request) -> Response:
         """End the session on all nodes. If this fails, delete at least the browser's ticket, and say so.
 
-        Without its session, a running command could not finish its change. So the session then ends with the command.
+        Without its session, a running command could not finish its change. So the command gets LAST_SECONDS for it.
         """
         response: Response = RedirectResponse("/login", 303)
         ticket = request.cookies.get(COOKIE, "")
@@ -84,7 +84,7 @@ class LoginPage:
         return response
 
     async def _end_after(self, running: Collection[asyncio.Task[None]], ticket: str) -> None:
-        await asyncio.wait(running)
+        await asyncio.wait(running, timeout=LAST_SECONDS)
         with contextlib.suppress(ClientError):  # then it expires
             await self._service.end_session(ticket)
 

@@ -28,9 +28,10 @@ Load = Callable[[Request, AsyncClient, Status], Awaitable[Mapping[str, Any] | Re
 The client has the permissions of the page's user."""
 Keep = Callable[[Request, ClientError], Awaitable[Mapping[str, Any]]]
 """Returns the variables of a page's template if a submitted form has failed, so that nothing that was typed is lost."""
+LoggedOut = Callable[[Request], Response | None]
+"""Returns what a user whose session has ended can still see, or None."""
 RENEW_AFTER = 15.0
-"""Age in seconds at which a session ticket is replaced, so that a session in use does not end. It is shorter than the
-time for which the old cluster key remains valid after a rotation, because the key signs the tickets."""
+"""Age in seconds at which a session ticket is replaced, so that a session in use does not end."""
 
 
 class Page:
@@ -39,16 +40,24 @@ class Page:
     service: a client with the permissions of the web service.
     template: file in clusterd/web/templates.
     keep:    if None, an error replaces the page, even if a form was submitted.
+    logged_out: if None, a user without a session is sent to the login page.
     """
 
     def __init__(
-        self, callers: Callers, service: AsyncClient, template: str, load: Load, keep: Keep | None = None
+        self,
+        callers: Callers,
+        service: AsyncClient,
+        template: str,
+        load: Load,
+        keep: Keep | None = None,
+        logged_out: LoggedOut | None = None,
     ) -> None:
         self._callers = callers
         self._service = service
         self._template = template
         self._load = load
         self._keep = keep
+        self._logged_out = logged_out
 
     async def show(self, request: Request) -> Response:
         user = ""
@@ -74,7 +83,7 @@ class Page:
             with contextlib.suppress(ClientError):  # the form is not valid
                 return render(request, self._template, {**frame, **await self._keep(request, error)}, code)
         if isinstance(error, Denied) and not user:
-            return _log_in_first(request, error)
+            return (self._logged_out and self._logged_out(request)) or _log_in_first(request, error)
         return render(request, "error.html", {**frame, "error": error}, code)
 
     async def _renew_session(self, request: Request, response: Response) -> None:

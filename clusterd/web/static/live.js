@@ -67,8 +67,8 @@ function showLive(live) {
 }
 
 function onMessage(message) {
-  if (message.live) refresh();
-  else showLive(false);
+  if (!message.live) showLive(false);
+  refresh();  // the stream also ends with the session
 }
 
 function follow() {
@@ -82,7 +82,7 @@ function follow() {
   const connect = () => {
     source = new EventSource("/live");
     source.onmessage = () => refresh();
-    source.onerror = () => showLive(false);
+    source.onerror = () => onMessage({live: false});
   };
   document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));
   connect();

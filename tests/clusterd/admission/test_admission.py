@@ -41,6 +41,7 @@ class Cluster:
 
     version = "0.1.0"
     cluster_key = b"k" * 256
+    is_key_exposed = False
     removed: frozenset[int] = frozenset()
     online = frozenset({1, 2, 3})
     first = True

@@ -87,7 +87,7 @@ async def test_a_logout_ends_the_session_on_other_nodes(world: LoginWorld):
 @pytest.mark.parametrize("age, valid", [(-3600, False), (-30, True), (LIFETIME - 1, True), (LIFETIME, False)])
 def test_a_ticket_may_come_from_a_clock_that_is_only_slightly_ahead(age: float, valid: bool):
     ticket = Ticket.parse(issue_ticket("anna", b"key", b"file", NOW))
-    assert ticket is not None and ticket.is_valid([b"key"], b"file", NOW + age) is valid
+    assert ticket is not None and ticket.is_valid(b"key", b"file", NOW + age) is valid
 
 
 @pytest.mark.parametrize("text", ["a:1", "a:1:1:x", "a:1:1-z:x", f"a:1:1-{0:016x}:x:y", "a::x", f"a:{1:020x}:x"])
@@ -105,16 +105,9 @@ async def test_a_new_role_ends_the_users_sessions(world: LoginWorld):
 
 
 async def test_a_removed_user_has_no_session_not_even_one_signed_for_a_missing_file(world: LoginWorld):
-    tickets = [await log_in(world), issue_ticket("anna", world.keys[0], b"", NOW)]
+    tickets = [await log_in(world), issue_ticket("anna", world.cluster.cluster_key, b"", NOW)]
     await world.cluster.change({}, [Part(op="rm", path=user_path("anna"))])
     assert [world.login.identify(ticket) for ticket in tickets] == [None, None]
-
-
-async def test_a_login_is_signed_with_the_current_key(world: LoginWorld):
-    world.keys.append(b"an older key")
-    ticket = await log_in(world)
-    world.keys.pop()
-    assert world.login.identify(ticket) is not None
 
 
 @pytest.mark.parametrize("user, role", [("admin", "admin"), ("anna", "viewer")])
@@ -128,7 +121,7 @@ async def test_a_name_cannot_lead_to_a_file_in_another_folder(world: LoginWorld)
     await world.put(user_path(name), file)
     await world.put(token_path(name), API_TOKEN.encode())
     assert world.login.identify(f"{name}:secret") is None
-    assert world.login.identify(issue_ticket(name, world.keys[0], file, NOW)) is None
+    assert world.login.identify(issue_ticket(name, world.cluster.cluster_key, file, NOW)) is None
     with pytest.raises(NotAdmitted):
         await log_in(world, name)
 

@@ -17,6 +17,7 @@ import pytest
 from starlette.websockets import WebSocketDisconnect
 
 from clusterd.client import Client
+from clusterd.control.server.credentials import WebUser
 from clusterd.host.tls import load_certificate
 from clusterd.setup.certificates import create_authority, create_node_certificate
 from clusterd.web import terminal
@@ -177,3 +178,17 @@ def test_the_nodes_page_leads_to_a_terminal(node: ServedNode):
     assert f'href="{HERE}"' in Browser(node.path).get("/nodes/n1").text
     assert "erminal" not in Browser(node.path, "anna").get("/nodes/n1").text
     assert "screen.js" not in Browser(node.path).get(HERE).text and "terminal.js" in Browser(node.path).get(HERE).text
+
+
+@pytest.mark.parametrize("left", [None, WebUser("admin", "viewer")], ids=["revoked", "demoted"])
+def test_a_silent_terminal_ends_with_its_users_rights(
+    node: ServedNode, login: FakeTerminal, monkeypatch: pytest.MonkeyPatch, left: WebUser | None
+):
+    monkeypatch.setattr("clusterd.web.revocation.CHECK_INTERVAL", 0.01)
+    monkeypatch.setattr(terminal, "LAST_SECONDS", 0.0)
+    with Browser(node.path).websocket_connect(SERVER + HERE, headers={"origin": ORIGIN}) as browser:
+        assert browser.receive_bytes() == b"login: "
+        monkeypatch.setattr(FakeUsers, "identify", lambda *_: left)
+        assert b"Log in again" in browser.receive_bytes()
+        with pytest.raises(WebSocketDisconnect):
+            browser.receive_bytes()

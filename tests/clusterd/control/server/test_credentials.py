@@ -37,6 +37,9 @@ class Users:
     def identify(self, credential: str) -> WebUser | None:
         return self.known.get(credential)
 
+    def extend(self, credential: str) -> str:
+        return f"{credential} extended"
+
 
 def test_a_connection_for_a_web_user_has_only_that_users_permissions(serve: Callable[..., ServedNode]):
     """Even root's own permissions do not apply. A viewer may read everything except private files."""
