@@ -111,7 +111,7 @@ def confirm(question: str, yes: bool, option: str = "--yes", accept: Callable[[s
     if not is_interactive():
         asked = question.removesuffix(" (yes/no)")
         raise UsageError(f"{asked} Cannot ask without a terminal; nothing was changed", f"add {option} to confirm")
-    sys.stderr.write(f"{question} ")
+    sys.stderr.write(f"{printable(question)} ")
     sys.stderr.flush()
     answer = sys.stdin.readline().strip()
     if not (accept(answer) if accept else answer.lower() in ("y", "yes")):

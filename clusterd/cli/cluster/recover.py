@@ -117,7 +117,7 @@ def _situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
     for copy in seen["copies"]:
         yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
     yield ""
-    for paragraph in filter(None, (_damage(seen), _loss(seen))):
+    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen))):
         yield from _wrapped(paragraph)
         yield ""
     if obstacle := _obstacle(seen):
@@ -207,6 +207,16 @@ def _loss(seen: Recovery) -> str:
             "that a missing node made alone, with two_node or after a manual override, are quarantined if it returns."
         )
     return "No writes are known to be lost."
+
+
+def _revival(seen: Recovery) -> str:
+    """Warn that lost writes may have withdrawn access. No online node can tell which."""
+    if not (seen["alarm"] or seen["may_be_lost"] or seen.get("loss") or _damaged_and_later(seen)):
+        return ""
+    return (
+        "If a lost write revoked a user or an API token, or changed a password, the old secret is valid again. "
+        "Afterwards, check `clusterctl user list` and `clusterctl api-token list`."
+    )
 
 
 def _plan(seen: Recovery) -> Iterator[str]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
+import io
 import os
 import sys
 from collections.abc import Mapping
 from itertools import chain, dropwhile, takewhile
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error, printable
@@ -187,19 +189,28 @@ def write_options(context: CommandContext) -> dict[str, Any]:
     return {"timeout": context["timeout"], "operation_id": context["id"]}
 
 
-def read_content(file: str | None) -> bytes:
-    """Return the bytes of a local file, or of standard input for None and `-`. Raises Failed."""
+def read_content(file: str | None, most: int = sys.maxsize) -> bytes:
+    """Return the bytes of a local file, or of standard input for None and `-`. Raises Failed, also beyond `most`."""
     try:
         if file in (None, "-"):
             if sys.stdin is None:  # closed by the caller (`<&-`), which does not mean an empty file
                 raise Failed("standard input is closed", "nothing was changed; for an empty file, use < /dev/null")
             if sys.stdin.isatty():  # without a message, the command would seem to hang
                 print_error("reading from the terminal; press Ctrl-D to finish")
-            return sys.stdin.buffer.read()
+            return _read_at_most(sys.stdin.buffer, most)
         with open(str(file), "rb") as source:
-            return source.read()
+            return _read_at_most(source, most)
     except OSError as error:
         raise Failed(f"{file or 'standard input'}: {error.strerror or error}", "nothing was changed") from None
+
+
+def _read_at_most(source: BinaryIO, most: int) -> bytes:
+    content = io.BytesIO()
+    while part := source.read(1 << 20):
+        if content.tell() + len(part) > most:
+            raise OSError(errno.EFBIG, "the file is too large")
+        content.write(part)
+    return content.getvalue()
 
 
 def print_data(context: CommandContext, found: Mapping[str, Any]) -> int:

@@ -12,7 +12,7 @@ from clusterd.control.responses.files import Entry
 from clusterd.control.responses.status import Status
 from clusterd.web import formats
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
-from clusterd.web.tree_paths import is_secret
+from clusterd.web.tree_paths import is_secret, normal_path
 
 
 async def make_directory(request: Request, _: AsyncClient, __: Status) -> Dialog:
@@ -74,7 +74,7 @@ async def delete(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
 
 
 async def restore(request: Request, _: AsyncClient, __: Status) -> Dialog:
-    path = request.query_params.get("PATH", "").strip("/")
+    path = normal_path(request.query_params.get("PATH", ""))  # a link must not name a private file for its user
     revision = request.query_params.get("--revision", "")
     return Dialog(
         command="fs restore",

@@ -266,6 +266,11 @@ def test_a_deleted_file_can_be_restored(node: ServedNode):
     assert "This was deleted" in page and f"/change/restore-file?PATH=docs/a&amp;--revision={removed - 1}" in page
 
 
+def test_no_link_leads_to_restoring_a_private_file(node: ServedNode):
+    page = Browser(node.path).get("/change/restore-file?PATH=priv//web/tokens/old&--revision=1").text
+    assert "private files are not shown" in page and "Restore revision" not in page
+
+
 def test_a_renamed_file_leads_to_its_new_name(node: ServedNode):
     with Client(node.path) as cluster:
         cluster.move("docs/a", "docs/b")

@@ -42,6 +42,7 @@ def test_dry_run_prints_plan_and_changes_nothing(lost: Ctl, node: ServedNode) ->
         "missing n2: last seen",
         "online n1 (this node): revision 1",
         "Writes may be lost: n2 and n3 made up a majority",
+        "the old secret is valid again",
         "remove n2 and n3 from the configuration",
         "n2 and n3 are switched off and will stay off",
         "clusterctl recover --yes 1",
