@@ -32,7 +32,8 @@ from cfs.errors import Exists, NoSuchEntry
 from cfs.tree.state import TreeState
 from clusterd.admission import checks, password, tokens
 from clusterd.admission.checks import Problem
-from clusterd.admission.password_check import NotAdmitted, PasswordCheck
+from clusterd.admission.join_password import JoinPassword
+from clusterd.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
 from clusterd.config import amend, device_section
 from clusterd.config.amend import NodeEntry
 from clusterd.config.draft import ConfigDraft
@@ -57,7 +58,6 @@ JOIN_DEADLINE = 60.0
 """Seconds within which an admitted host must get its vote."""
 CHECK_INTERVAL = 5.0
 """Seconds between checks for hosts that have missed JOIN_DEADLINE."""
-_USE_TOKEN = "use a one-time token (run `clusterctl join-token` on one of its nodes)"
 
 
 class Busy(Exists):
@@ -125,18 +125,20 @@ class Admission:
         self._wall = wall
         self._log = log
         self._passwords = passwords
+        self._password = JoinPassword(passwords, clock)
         self._since: dict[tuple[str, str], float] = {}  # (name, ticket) of a joining host -> when it was first seen
         self._changing = asyncio.Lock()  # a host cannot cancel its join while it is being admitted
 
     # -- requests of joining hosts ---------------------------------------------------------------------------
 
-    async def check(self, address: str, secret: str, host: JoiningHost) -> JoinCheck:
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> JoinCheck:
         """Return the cluster's properties and all problems that prevent the host from joining. Changes nothing.
 
         address: the address from which the host connected.
+        code:    from the second factor of `admin`, if the secret is the password.
         Raises NotAdmitted, NoQuorum.
         """
-        await self._authenticate(address, secret, host.name)
+        await self._authenticate(address, secret, code, host.name)
         self._check_quorum()
         config, cluster, before = self._cluster.config, self._cluster, self._unfinished(host.name)
         problems, warnings = checks.check_host(
@@ -160,13 +162,13 @@ class Admission:
             "warnings": warnings,
         }
 
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes) -> Probes:
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes:
         """Have every member measure its paths to the host.
 
         probe: the secret that probes to the host must contain. The host answers on the cluster's ports.
         Raises NotAdmitted.
         """
-        await self._authenticate(address, secret, host.name)
+        await self._authenticate(address, secret, code, host.name)
         links = self._cluster.config.transport.links
         targets: list[ProbeTarget] = [
             {"name": host.name, "address": ip, "port": links[link].port, "link": link}
@@ -176,7 +178,14 @@ class Admission:
         return {"probes": await self._cluster.measure(targets, probe)}
 
     async def admit(
-        self, address: str, secret: str, host: JoiningHost, ticket: str, by: str = "", force: bool = False
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
     ) -> Joined:
         """Add the host to the configuration, and return the files that it needs.
 
@@ -185,9 +194,14 @@ class Admission:
         Raises NotAdmitted, Busy, Refused with all problems, and the errors of a configuration change. After any error
         except OutcomeUnknown, the configuration is unchanged.
         """
-        token = await self._authenticate(address, secret, host.name)
+        token = await self._authenticate(address, secret, code, host.name)
         async with self._changing:
-            return await self._admit(address, token, host, ticket, by, force)
+            if token is None:
+                entry = self._cluster.state.get(password.PATH)
+                self._password.require_unfinished(host.name, b"" if entry is None else bytes(entry.data))
+            joined = await self._admit(address, token, host, ticket, by, force)
+            self._password.finish(host.name)
+            return joined
 
     async def _admit(
         self, address: str, token: str | None, host: JoiningHost, ticket: str, by: str, force: bool
@@ -313,7 +327,7 @@ class Admission:
 
     # -- the secret ------------------------------------------------------------------------------------------
 
-    async def _authenticate(self, address: str, secret: str, name: str) -> str | None:
+    async def _authenticate(self, address: str, secret: str, code: str, name: str) -> str | None:
         """Check a token or the password. Return the path of the token's file, or None for the password.
 
         name: the joining host. It may reuse its token until it becomes a node.
@@ -337,9 +351,10 @@ class Admission:
             if entry is None:
                 raise NotAdmitted("this cluster has no password: run `clusterctl join-token` on one of its nodes")
             self._check_quorum()
-            if await self._passwords.is_password(address, secret, bytes(entry.data), _USE_TOKEN):
+            if await self._password.verify(address, name, bytes(entry.data), secret, code):
                 return None
             wrong = "wrong password: use the cluster's password (set by `clusterctl password`), not root's"
+            wrong = WRONG_CODE if code else wrong
         self._log.warning(f"admission: {address} refused: {wrong}")
         raise NotAdmitted(
             f"{wrong}. Run `clusterctl join-token` on a member to create a new token"

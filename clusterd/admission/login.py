@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from typing import Protocol
 
 from cfs.node_status.service import ValueChanged
-from clusterd.admission import web_users
+from clusterd.admission import own_factor, session_keys, totp, web_users
 from clusterd.admission.ended_sessions import EndedSessions
 from clusterd.admission.password import no_password
-from clusterd.admission.password_check import NotAdmitted, PasswordCheck
-from clusterd.admission.session_keys import Cluster, SessionKeys
+from clusterd.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
+from clusterd.admission.session_keys import SessionKeys
 from clusterd.admission.sessions import LIFETIME, MAX_AGE, Ticket, issue_ticket, start_of
 from clusterd.admission.web_users import ADMIN, ApiToken
+from clusterd.control.requests import ChangeTotp
 from clusterd.control.responses.cluster import LoggedIn, LoggedOut, WebLink
 from clusterd.control.server.credentials import WebUser
 from transport.errors import Refused
@@ -30,6 +32,10 @@ _MAX_LINKS = 16
 MAX_TOKEN_USES = 400
 """API tokens whose last use is published. More would not fit into a status value."""
 _USE_LINK = "run `clusterctl web` on a node for a link that works without a password"
+
+
+class Cluster(session_keys.Cluster, own_factor.Cluster, Protocol):
+    """The parts of a node that logins use."""
 
 
 class Login:
@@ -125,11 +131,12 @@ class Login:
 
     # -- logging in ------------------------------------------------------------------------------------------
 
-    async def log_in(self, address: str, user: str, secret: str) -> LoggedIn:
+    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> LoggedIn:
         """Return a session ticket for a user with the right password, or for the owner of a one-time link.
 
         address: the address from which the user connected.
         user:    the user's name; "" if the secret comes from a link.
+        code:    from the user's second factor, if they have one.
         Raises NotAdmitted, and Refused while passwords are not readable.
         """
         if not user:
@@ -141,8 +148,8 @@ class Login:
             raise NotAdmitted("this link has been used or has expired: run `clusterctl web` again")
         self._require_tree()
         file = self._read(web_users.user_path(user)) if web_users.is_name(user) else b""
-        if not await self._passwords.is_password(address, secret, file or no_password(user), _USE_LINK):
-            raise NotAdmitted("wrong user name or password")
+        if not await self._passwords.verify(address, user, file or no_password(user), secret, code, _USE_LINK):
+            raise NotAdmitted(WRONG_CODE if code else "wrong user name or password")
         return self._issue(user, file)
 
     def renew(self, ticket: str) -> LoggedIn:
@@ -151,6 +158,14 @@ class Login:
         if parsed is None or self._user_of(parsed) is None:
             raise NotAdmitted("the session has ended: log in again")
         return self._issue(parsed.user, self._read(web_users.user_path(parsed.user)), parsed.session_name)
+
+    async def change_totp(self, asked: ChangeTotp) -> LoggedIn:
+        """Enable or remove the second factor of a session's user. Only this session continues, with a new ticket."""
+        parsed = Ticket.parse(asked.ticket)
+        if parsed is None or self._user_of(parsed) is None:
+            raise NotAdmitted("the session has ended: log in again")
+        file = await own_factor.change_factor(self._cluster, self._passwords, parsed.user, asked, self._wall())
+        return self._issue(parsed.user, file, parsed.session_name)
 
     def log_out(self, ticket: str) -> LoggedOut:
         """End the session of a ticket on all connected nodes, with all its other tickets."""
@@ -161,8 +176,9 @@ class Login:
         return {"ended": True}
 
     def on_value_changed(self, event: ValueChanged) -> None:
-        """Read the list of ended sessions of another node."""
+        """Read the lists of ended sessions and used codes of another node."""
         self._ended.on_value_changed(event)
+        self._passwords.used.on_value_changed(event)
 
     def _issue(self, user: str, file: bytes, session: str = "") -> LoggedIn:
         """Return a new ticket.
@@ -174,7 +190,8 @@ class Login:
         role = web_users.user_role(user, file) or "viewer"
         ticket = issue_ticket(user, self._keys.current(), file, now, session)
         expires = min(now + LIFETIME, start_of(session) + MAX_AGE) if session else now + LIFETIME
-        return {"ticket": ticket, "user": user, "role": role, "expires": expires}
+        has_totp = totp.read_factor(file) is not None
+        return {"ticket": ticket, "user": user, "role": role, "expires": expires, "totp": has_totp}
 
     def _link_digest(self, secret: str) -> str:
         """Return the name under which a link is stored. It changes with the keys, so links end with the sessions."""

@@ -81,6 +81,17 @@ def prompt_secret(prompt: str, instead: str) -> str:
     return _check_length(getpass.getpass(f"{prompt}: "))
 
 
+def read_code(path: str | None, prompt: str = "") -> str:
+    """Return the code of a second factor: from the next line of a file or, if `path` is None, from the terminal.
+
+    Raises UsageError if it does not have six digits.
+    """
+    code = "".join((prompt_secret(prompt, "") if path is None else read_secret(path)).split())
+    if not (len(code) == 6 and code.isascii() and code.isdigit()):
+        raise UsageError("a code has six digits", "nothing was changed")
+    return code
+
+
 def prompt_new_secret(prompt: str, instead: str = "clusterctl password --password-file") -> str:
     """Prompt for a new secret and its repetition until they match. Return "" if the first input is empty.
 

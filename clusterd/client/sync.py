@@ -394,15 +394,26 @@ class Client(Calls):
 
     # users of the web interface
 
-    def log_in(self, address: str, user: str, secret: str) -> cluster.LoggedIn:
+    def log_in(self, address: str, user: str, secret: str, code: str = "") -> cluster.LoggedIn:
         """Return a session ticket. Only the web service and administrators may call this.
 
         address: the address from which the user connected.
         user:    the user's name, or "" if the secret comes from a one-time link.
+        code:    from the user's second factor, if they have one.
         Raises Denied for a wrong secret, or after too many of them.
         """
-        arguments = {"address": address, "user": user, "secret": secret}
+        arguments = {"address": address, "user": user, "secret": secret, **({"code": code} if code else {})}
         return cast("cluster.LoggedIn", self._query("web_login", arguments))
+
+    def change_totp(self, address: str, ticket: str, secret: str, code: str, key: str) -> cluster.LoggedIn:
+        """Enable or remove the second factor of a session's user, and return the session's new ticket.
+
+        secret: the user's password.
+        code:   of the new factor or, for a removal, of the present one.
+        key:    of the new factor, in base32; "" to remove the present one.
+        """
+        arguments = {"address": address, "ticket": ticket, "secret": secret, "code": code, "key": key}
+        return cast("cluster.LoggedIn", self._change("web_totp", arguments, CHANGE_TIMEOUT))
 
     def renew_session(self, ticket: str) -> cluster.LoggedIn:
         """Return a new ticket for a session that is still valid. Raises Denied for any other ticket."""

@@ -316,6 +316,7 @@ WEB_IDENTITY = Operation("web_identity", "web", ask.NoArguments, cluster.WebIden
 WEB_LOGIN = Operation("web_login", "web", ask.LogIn, cluster.LoggedIn)
 WEB_RENEW = Operation("web_renew", "web", ask.RenewTicket, cluster.LoggedIn)
 WEB_LOGOUT = Operation("web_logout", "web", ask.RenewTicket, cluster.LoggedOut)
+WEB_TOTP = Operation("web_totp", "web", ask.ChangeTotp, cluster.LoggedIn)
 WEB_LINK = Operation("web_link", "owner", ask.NoArguments, cluster.WebLink)
 
 # Networks

@@ -26,6 +26,8 @@ from transport.probe.prober import MAX_SECONDS as MAX_PROBED
 MAX_TIMEOUT = 3600.0
 MAX_CONFIG = 256 * 1024
 MAX_SECRET = 512  # characters; a password has at most 128
+MAX_CODE = 16  # characters; a code has 6 digits, and perhaps spaces
+TOTP_KEY = "^([A-Z2-7]{32})?$"
 NODE_NAME = "^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$"
 MAX_PAGE = 1000
 MAX_CUTS = 32 * 31 * MAX_LINKS  # a lab has at most 32 nodes
@@ -145,6 +147,7 @@ class JoinCheck(Request):
 
     address: the address from which the host connected.
     secret:  a one-time token or the cluster's password.
+    code:    from the second factor of `admin`, if the secret is the password.
     links:   link -> IP address, which is written to corosync.conf and used without a name lookup.
     skew:    seconds by which the host's clock is ahead of this node's.
     """
@@ -152,6 +155,7 @@ class JoinCheck(Request):
     timeout: Seconds = 10.0
     address: str = Field(max_length=64)
     secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(default="", max_length=MAX_CODE, repr=False)
     name: str = Field(pattern=NODE_NAME, max_length=63)
     links: dict[str, Annotated[str, Field(max_length=64)]] = Field(max_length=MAX_LINKS)
     identity: str = Field(default="", pattern="^([0-9a-f]{64})?$")
@@ -210,12 +214,30 @@ class LogIn(Request):
 
     address: the address from which the user connected.
     user:    the user's name; "" if the secret comes from a one-time link.
+    code:    from the user's second factor, if they have one.
     """
 
     timeout: Seconds = 10.0
     address: str = Field(max_length=64)
     user: str = Field(max_length=32)
     secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(default="", max_length=MAX_CODE, repr=False)
+
+
+class ChangeTotp(Change):
+    """A user's request to enable or remove their own second factor.
+
+    ticket: of the user's session.
+    secret: the user's password.
+    code:   of the new factor or, for a removal, of the present one.
+    key:    of the new factor, in base32; "" to remove the present one.
+    """
+
+    address: str = Field(max_length=64)
+    ticket: str = Field(max_length=MAX_SECRET, repr=False)
+    secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(max_length=MAX_CODE, repr=False)
+    key: str = Field(pattern=TOTP_KEY, repr=False)
 
 
 class RenewTicket(Request):

@@ -16,7 +16,7 @@ from cfs.events import Outcome, ReadFailed, ReadReady
 from cfs.node_status.service import ValueChanged
 from cfs.replication.availability import LEAVING
 from clusterd.control.codes import KEPT_EVENTS
-from clusterd.control.requests import JoiningHost
+from clusterd.control.requests import ChangeTotp, JoiningHost
 from clusterd.control.responses.cluster import JoinCheck, Joined, LoggedIn, LoggedOut, TakenBack, WebIdentity, WebLink
 from clusterd.control.responses.device import ArbiterPath
 from clusterd.control.responses.network import Probes
@@ -55,10 +55,17 @@ _AWAITED = 3.0
 class Admission(Protocol):
     """Handles joining hosts. Implemented in clusterd/admission/admission.py."""
 
-    async def check(self, address: str, secret: str, host: JoiningHost) -> JoinCheck: ...
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes) -> Probes: ...
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> JoinCheck: ...
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes: ...
     async def admit(
-        self, address: str, secret: str, host: JoiningHost, ticket: str, by: str = "", force: bool = False
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
     ) -> Joined: ...
     async def cancel_join(self, name: str, ticket: str) -> TakenBack: ...
 
@@ -66,7 +73,8 @@ class Admission(Protocol):
 class Login(Protocol):
     """Logs in users of the web interface. Implemented in clusterd/admission/login.py."""
 
-    async def log_in(self, address: str, user: str, secret: str) -> LoggedIn: ...
+    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> LoggedIn: ...
+    async def change_totp(self, asked: ChangeTotp) -> LoggedIn: ...
     def renew(self, ticket: str) -> LoggedIn: ...
     def log_out(self, ticket: str) -> LoggedOut: ...
     def on_value_changed(self, event: ValueChanged) -> None: ...

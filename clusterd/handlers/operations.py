@@ -202,20 +202,22 @@ _TABLE: Final = (
     _answer(declared.METRICS, lambda n, r: n.local.metrics(r.key, r.history)),
     _answer(declared.SPECIAL, lambda n, r: n.local.special(r.name)),
     # Joining hosts
-    _answer(declared.JOIN_CHECK, lambda n, r: n.admission.check(r.address, r.secret, r.joining_host())),
+    _answer(declared.JOIN_CHECK, lambda n, r: n.admission.check(r.address, r.secret, r.joining_host(), r.code)),
     _answer(
         declared.JOIN_MEASURE,
-        lambda n, r: n.admission.measure(r.address, r.secret, r.joining_host(), bytes.fromhex(r.probe)),
+        lambda n, r: n.admission.measure(r.address, r.secret, r.joining_host(), bytes.fromhex(r.probe), r.code),
     ),
     _answer(
-        declared.JOIN, lambda n, r: n.admission.admit(r.address, r.secret, r.joining_host(), r.ticket, r.by, r.force)
+        declared.JOIN,
+        lambda n, r: n.admission.admit(r.address, r.secret, r.joining_host(), r.ticket, r.by, r.force, r.code),
     ),
     _answer(declared.JOIN_BACK, lambda n, r: n.admission.cancel_join(r.name, r.ticket)),
     _answer(declared.WEB_IDENTITY, lambda n, r: n.web_identity()),
     # Users of the web interface
-    _answer(declared.WEB_LOGIN, lambda n, r: n.login.log_in(r.address, r.user, r.secret)),
+    _answer(declared.WEB_LOGIN, lambda n, r: n.login.log_in(r.address, r.user, r.secret, r.code)),
     _answer(declared.WEB_RENEW, lambda n, r: n.login.renew(r.ticket)),
     _answer(declared.WEB_LOGOUT, lambda n, r: n.login.log_out(r.ticket)),
+    _answer(declared.WEB_TOTP, lambda n, r: n.login.change_totp(r)),
     _answer(declared.WEB_LINK, lambda n, r: n.login.create_link()),
     # Networks
     _answer(declared.PORTS, _ports),

@@ -59,6 +59,7 @@ class JoinRequest:
 
     links:  link -> this host's address, for the links given by the user.
     secret: a token or the cluster's password.
+    code:   from the second factor of `admin`, for the password.
     """
 
     name: str
@@ -67,6 +68,7 @@ class JoinRequest:
     nodeid: int | None = None
     votes: int = 1
     force: bool = False
+    code: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,6 +240,7 @@ class JoinAttempt:
             "version": __version__,
             "skew": self._skew,
             "guests": list(guests),
+            **({"code": request.code} if request.code else {}),
             **({"level": LEVEL} if self._reports_level else {}),
         }
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from cfs.errors import Conflict, Exists, NoSuchEntry
+from cfs.errors import Conflict, Denied, Exists, NoSuchEntry
 from clusterd.control.errors import describe
 from clusterd.control.log_kinds import kind_of
 from clusterd.control.requests import JoiningHost
@@ -63,16 +63,23 @@ class FakeClient:
 class FakeAdmission:
     """Admits every host."""
 
-    async def check(self, address: str, secret: str, host: JoiningHost) -> Any:
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> Any:
         nodes = [{"id": 1, "name": "n1", "online": True, "addresses": {"0": "127.77.0.1"}}]
         told = {"cluster": "fake", "nodeid": 4, "ip_version": "ipv4-6", "links": {"0": 5405}, "nodes": nodes}
         return {**told, "problems": [{"message": "it is late", "forced": True}], "warnings": []}
 
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes) -> Any:
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Any:
         return {"probes": []}
 
     async def admit(
-        self, address: str, secret: str, host: JoiningHost, ticket: str, by: str = "", force: bool = False
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
     ) -> Any:
         return {"nodeid": 4, "config": CONFIG, "authkey": "eA=="}
 
@@ -83,11 +90,16 @@ class FakeAdmission:
 class FakeLogin:
     """Logs in everybody."""
 
-    async def log_in(self, address: str, user: str, secret: str) -> Any:
-        return {"ticket": f"{user}:0:signed", "user": user, "role": "admin", "expires": 7200.0}
+    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> Any:
+        return {"ticket": f"{user}:0:signed", "user": user, "role": "admin", "expires": 7200.0, "totp": False}
+
+    async def change_totp(self, asked: Any) -> Any:
+        if asked.secret == "wrong":
+            raise Denied("wrong password")
+        return {**self.renew("admin:1:signed"), "totp": bool(asked.key)}
 
     def renew(self, ticket: str) -> Any:
-        return {"ticket": ticket, "user": "admin", "role": "admin", "expires": 7200.0}
+        return {"ticket": ticket, "user": "admin", "role": "admin", "expires": 7200.0, "totp": False}
 
     def __init__(self) -> None:
         self.ended: list[str] = []

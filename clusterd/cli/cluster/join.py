@@ -17,6 +17,7 @@ from clusterd.cli.steps import (
     confirm,
     is_interactive,
     prompt_secret,
+    read_code,
     read_secret,
 )
 from clusterd.client import Conflict, Denied, Failed, NoQuorum, NotFound, UsageError
@@ -66,7 +67,7 @@ def _check_may_invite(client: Client) -> None:
 def _instructions(text: str, as_qr: bool, address: str, fingerprint: str) -> str:
     lines = [text, ""]
     if as_qr:
-        lines += [_qr(text), ""]
+        lines += [format_qr(text), ""]
     lines += ["On the new host, run `clusterctl add` with this string. The command asks for the"]
     lines += ["cluster's password or a one-time token, which `clusterctl join-token` creates."]
     lines += ["", f"Address:      {address}"]
@@ -75,7 +76,7 @@ def _instructions(text: str, as_qr: bool, address: str, fingerprint: str) -> str
     return "\n".join(lines)
 
 
-def _qr(text: str) -> str:
+def format_qr(text: str) -> str:
     """Return a QR code for the terminal, with two rows of QR modules per text line."""
     import io
 
@@ -151,6 +152,7 @@ def add(context: CommandContext) -> int:
         return _already_member(context, present, invited.address)
     create.check_no_corosync_cluster(where)
     secret = _secret(context, invited.address, invited.port)  # before taking the lock, because users may take a while
+    code = "" if context["code-file"] is None else read_code(context["code-file"])
     if not context["dry-run"]:
         swap = resume.lock_host_files(where)
         if (present := create.cluster_config(where)) is not None:
@@ -161,11 +163,19 @@ def add(context: CommandContext) -> int:
     remote = HttpsClient(invited.address, port, _trust(context, invited.address, invited.fingerprint, secret))
     steps = Steps(context)
     links, votes = names.given_links(dict(context.values)), 1 if context["votes"] is None else context["votes"]
-    request = join.JoinRequest(name, links, secret, context["nodeid"], votes, bool(context["force"]))
+    request = join.JoinRequest(name, links, secret, context["nodeid"], votes, bool(context["force"]), code)
     joining = join.JoinAttempt(where, swap, remote, request, steps)
     cluster = joining.contact_member()
     steps(f"{invited.address} is a member of cluster {cluster} and has the expected certificate")
-    plan = joining.check(guests)
+    try:
+        plan = joining.check(guests)
+    except Denied as error:
+        if error.details.get("reason") != "code_required":
+            raise
+        if not is_interactive():
+            raise Denied(error.message, "without a terminal, pass the code with --code-file") from None
+        request.code = read_code(None, "Code from the authenticator app of `admin`")
+        plan = joining.check(guests)
     for warning in plan.warnings:
         steps.warn(warning)
     if plan.problems:

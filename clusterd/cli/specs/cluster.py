@@ -78,6 +78,7 @@ COMMANDS = (
             Option("token-file", "read the token from FILE (`-` for stdin)", "FILE", complete="file"),
             Option("token", "token from `join-token`", "TOKEN", hidden=True, secret=True),
             _PASSWORD,
+            Option("code-file", "read the code of `admin` from FILE (`-` for stdin)", "FILE", complete="file"),
             Option("fingerprint", "certificate fingerprint of ADDR; default: prompt", "FP"),
             Option("nodeid", "this node's id; default: the lowest free one", "ID", convert=number(1, 65535)),
             Option("votes", "this node's votes; default: 1", "V", convert=number(0, 65535)),
@@ -86,6 +87,7 @@ COMMANDS = (
             *PATH_OPTIONS,
         ),
         "The command asks for a token from `join-token`, or for the cluster's password.\n"
+        "If `admin` has a second factor, the password also needs a code.\n"
         "All checks run before anything is changed. If a step fails or is interrupted,\n"
         "everything is rolled back. This host's old files are quarantined (see\n"
         "`fs discarded`). Its addresses are detected if it is on the same networks as the\n"

@@ -64,6 +64,24 @@ COMMANDS = (
         "This ends all sessions of the user.",
     ),
     Command(
+        "user enable-totp",
+        "web.totp:enable",
+        "give a user a second factor: codes from an authenticator app",
+        (_USER,),
+        (DRY_RUN,),
+        "The command shows a QR code for the app, and asks for the app's first code.\n"
+        "Without a terminal, it reads the code from stdin. This ends all sessions of the\n"
+        "user. If `admin` has a second factor, joining with the password needs it too.",
+    ),
+    Command(
+        "user reset-totp",
+        "web.totp:reset",
+        "remove a user's second factor",
+        (_USER,),
+        (DRY_RUN,),
+        "This ends all sessions of the user. It needs quorum; the link from\n`clusterctl web` logs in without.",
+    ),
+    Command(
         "user remove",
         "web.users:remove",
         "remove a user of the web interface",

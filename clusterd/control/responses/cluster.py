@@ -107,12 +107,18 @@ class WebIdentity(TypedDict):
 
 
 class LoggedIn(TypedDict):
-    """A session of the web interface. ticket: proves the user's identity on every node. expires: Unix time."""
+    """A session of the web interface.
+
+    ticket:  proves the user's identity on every node.
+    expires: Unix time.
+    totp:    True if the user has a second factor.
+    """
 
     ticket: str
     user: str
     role: Literal["viewer", "admin"]
     expires: float
+    totp: bool
 
 
 class LoggedOut(TypedDict):

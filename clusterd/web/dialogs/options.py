@@ -103,6 +103,11 @@ async def remove_user(request: Request, _: AsyncClient, __: Status) -> Dialog:
     return _remove("user remove", f"Remove the user {_name(request)}", "This ends all sessions of the user.")
 
 
+async def reset_totp(request: Request, _: AsyncClient, __: Status) -> Dialog:
+    text = "The password alone then logs in. This ends all sessions of the user."
+    return _remove("user reset-totp", f"Remove the second factor of {_name(request)}", text)
+
+
 async def create_token(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="api-token create",

@@ -129,7 +129,7 @@ class SetupPages:
         networks, checks, error = await self._measure(), None, None
         if request.method == "POST":
             form = await read_form(request)
-            self._typed = {name: value for name, value in form.items() if name != "password"}
+            self._typed = {name: value for name, value in form.items() if name not in ("password", "code")}
             self._checked = None
             try:
                 wanted = read_join(form)

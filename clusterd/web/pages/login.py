@@ -10,6 +10,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, ClientError, Denied, Failed
+from clusterd.control.requests import MAX_CODE
 from clusterd.web.callers import COOKIE, end_session, start_session
 from clusterd.web.commands import LAST_SECONDS, Commands
 from clusterd.web.render import THEMES, render
@@ -56,7 +57,8 @@ class LoginPage:
             fields = await read_form(request)
             once = fields.get("once", "")
             user, secret = ("", once) if once else (fields.get("user", ""), fields.get("password", ""))
-            session = await self._service.log_in(address_of(request), user[:32], secret[:512])
+            code = fields.get("code", "").strip()[:MAX_CODE]
+            session = await self._service.log_in(address_of(request), user[:32], secret[:512], code)
         except ClientError as error:
             return await self._form(request, "", fields.get("next", "/"), error, fields.get("user", ""))
         response = RedirectResponse(local_path(fields.get("next", "")), 303)

@@ -11,20 +11,24 @@ from typing import Any
 import pytest
 
 from cfs.errors import Conflict, NoSpace, NoSuchEntry
+from cfs.node_status.service import ValueChanged
 from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
-from clusterd.admission import password, tokens
+from clusterd.admission import known_addresses, password, tokens
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER, LEAVING_FOLDER, Admission, Busy, NotAdmitted
 from clusterd.admission.checks import DEVICE_LEVEL
+from clusterd.admission.guesses import FREE_ADDRESSES, KEY, Guesses
 from clusterd.admission.member_query import StatusValues
-from clusterd.admission.password_check import KEY, PasswordCheck
-from clusterd.admission.rate_limit import FAILURES, FREE_FAILURES, MAX_WAIT
+from clusterd.admission.password_check import PasswordCheck
+from clusterd.admission.rate_limit import FAILURES, FREE_FAILURES, MAX_WAIT, short_digest
+from clusterd.admission.used_codes import UsedCodes
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests import JoiningHost, Part
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
+from clusterd.handlers import running_version
 from clusterd.handlers.tree_operations import operation_of
 from quorum.device.credentials import PATH
 from tests.clusterd.config.samples import three
@@ -100,6 +104,7 @@ class World:
         self.now = 0.0
         self.guesses = 0
         self.values: dict[int, dict[str, bytes]] = {}  # node -> its status values
+        self.checks: dict[int, PasswordCheck] = {}
         self.admission = self.another_member()
 
     def another_member(self) -> Admission:
@@ -108,12 +113,33 @@ class World:
 
     def password_check(self) -> PasswordCheck:
         """Return the password check of another node."""
-        return PasswordCheck(self.status_values(), lambda: self.now, lambda: NOW + self.now, self.cluster.write_log)
+        values = self.status_values()
+
+        def set_value(key: str, data: bytes) -> None:
+            self.values[values.me][key] = data
+            for other in self.checks.values():
+                values.loop.call_soon(other.used.on_value_changed, ValueChanged(values.me, key))
+
+        check = self.checks[values.me] = PasswordCheck(
+            Guesses(values, lambda: NOW + self.now),
+            known_addresses.KnownAddresses(values, lambda _: None),
+            UsedCodes(replace(values, set_value=set_value), lambda _, done: done()),
+            lambda: self.now,
+            lambda: NOW + self.now,
+            self.cluster.write_log,
+        )
+        check.used.publish()
+        return check
+
+    def publish(self) -> None:
+        """Publish what the daemons publish once a minute."""
+        for node, check in self.checks.items():
+            self.values[node] |= {KEY: check.guesses.encode(), known_addresses.KEY: check.known.encode()}
 
     def status_values(self) -> StatusValues:
         """Return another node's access to the status values. All nodes see those of the others."""
         me = len(self.values) + 1
-        self.values[me] = {}
+        self.values[me] = {running_version.KEY: b"{}"}
         return StatusValues(
             asyncio.get_running_loop(),
             me,
@@ -173,6 +199,7 @@ async def guess(world: World, members: list[Admission], count: int) -> int:
     )
     world.guesses += count
     errors = await asyncio.gather(*tries, return_exceptions=True)
+    world.publish()
     assert all(isinstance(one, NotAdmitted) for one in errors), errors
     return sum(str(one).startswith("wrong password") for one in errors)
 
@@ -182,11 +209,11 @@ async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, m
     await world.put(password.PATH, password.password_file("right"))
     monkeypatch.setattr(password, "matches", lambda secret, _: secret == "right")
     members = [world.admission, *(world.another_member() for _ in range(2))]
-    assert FREE_FAILURES <= await guess(world, members, 300) <= FREE_FAILURES + len(members)
+    assert FREE_ADDRESSES <= await guess(world, members, 100) <= FREE_ADDRESSES * len(members)
     tested = 0
-    for _ in range(24 * 6):
+    for _ in range(23 * 6):
         world.now += 600.0
-        tested += await guess(world, members, 12)
+        tested += await guess(world, members, 3)
     assert tested <= 40 * len(members)  # in a day
     with pytest.raises(
         NotAdmitted, match=r"too many wrong passwords in this cluster: wait \d+ s, or use a one-time token"
@@ -196,24 +223,25 @@ async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, m
     assert (await world.admission.check("10.0.0.4", TOKEN, HP4))["problems"] == []
     world.now += MAX_WAIT
     assert (await world.another_member().check("10.0.0.4", "right", HP4))["problems"] == []
-    assert len(world.cluster.log) == 1 and world.cluster.log[0].startswith("10 wrong passwords, the last from")
+    assert 1 <= len(world.cluster.log) <= len(members) and "from 10 addresses, the last" in world.cluster.log[0]
 
 
 async def test_a_repeated_wrong_password_counts_once(world: World):
-    """A host that keeps sending an old password does not make the others wait."""
+    """A host that keeps sending an old password does not make others at its address wait."""
     await world.put(password.PATH, password.password_file("right"))
     for _ in range(5 * FREE_FAILURES):
         world.now += 61.0
         with pytest.raises(NotAdmitted, match="wrong password"):
             await world.admission.check("10.0.0.66", "the old one", HP4)
-    assert (await world.admission.check("10.0.0.4", "right", HP4))["problems"] == []
+    assert (await world.admission.check("10.0.0.66", "right", HP4))["problems"] == []
 
 
-@pytest.mark.parametrize("file", [b"[", b'{"failures": 99, "time": 4e9}', b'{"failures": 99, "time": "nan"}'])
-async def test_a_damaged_count_locks_nobody_out(world: World, file: bytes):
+@pytest.mark.parametrize("count", [[], "x", [99, 4e9], [99, "nan"], [99, "-inf"]])
+async def test_a_damaged_count_locks_nobody_out(world: World, count: Any):
     """A damaged count, or one from a clock that was ahead, is ignored."""
     await world.put(password.PATH, password.password_file("right"))
-    world.values[99] = {KEY: file}
+    rows = {short_digest(f"10.0.0.{number}"): count for number in range(30)}
+    world.values[99] = {KEY: json.dumps({"addresses": rows, "known": {}, "codes": {}}).encode()}
     assert (await world.admission.check("10.0.0.4", "right", HP4))["problems"] == []
 
 

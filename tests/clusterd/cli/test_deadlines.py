@@ -45,6 +45,7 @@ OTHERS = """
     fs watch; fs log; fs diff file; fs restore file --revision 1; fs outcome 00000000000000000000000000000000;
     fs discarded; log; log --follow; lock run a -- true; lock ctdb a; lock list; lock release a; value get a;
     value set a b; user list; user password anna --password-file in; user remove anna;
+    user enable-totp anna; user reset-totp anna;
     user add anna --password-file in; api-token list; api-token remove a; guest list; guest status 100;
     guest create; guest destroy 100 --yes; guest shutdown 100; guest stop 100; guest reset 100; guest console 100;
     guest log 100; guest migrate 100 n2; guest drain n1; guest take 100 --from n2 --yes; guest protect 100;

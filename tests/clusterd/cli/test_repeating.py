@@ -59,6 +59,8 @@ ACTIONS = {
     "restore": "reports that all files are there already, but needs a backup",
     "web": "prints another link",
     "user password": "sets the password again, which ends the user's sessions",
+    "user enable-totp": "reports that the user has a factor already, but needs a code for the first run",
+    "user reset-totp": "reports that the user has no factor, but needs a code to give them one",
     "api-token create": "never replaces a token",
     "manual": "writes files that the caller has named",
 }

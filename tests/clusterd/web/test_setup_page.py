@@ -118,8 +118,8 @@ def test_r040_the_chosen_networks_become_links(site: SetupSite):
     assert site.browser.post("/create", data={**form, "run": "yes"}).headers["location"] == "/progress"
     site.browser.get("/progress")
     checked, created = site.root.requests
-    assert checked.dry_run and not checked.secret, "a preview needs no password"
-    assert (created.dry_run, created.secret) == (False, "long")
+    assert checked.dry_run and not checked.input, "a preview needs no password"
+    assert (created.dry_run, created.input) == (False, "long\n")
 
 
 def test_two_networks_cannot_be_the_same_link(site: SetupSite):
