@@ -28,7 +28,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from cfs.errors import Exists, NoSuchEntry
+from cfs.errors import Conflict, Exists, NoSuchEntry
+from cfs.tree.entries import Entry
 from cfs.tree.state import TreeState
 from clusterd.admission import checks, password, tokens
 from clusterd.admission.checks import Problem
@@ -88,6 +89,11 @@ class Cluster(Protocol):
     @property
     def state(self) -> TreeState: ...
     @property
+    def revision(self) -> int:
+        """The position of the tree in the log, even while the tree is not readable."""
+        ...
+
+    @property
     def cluster_key(self) -> bytes: ...
     async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
         """Measure the paths from every member to these addresses."""
@@ -128,6 +134,17 @@ class Admission:
         self._password = JoinPassword(passwords, clock)
         self._since: dict[tuple[str, str], float] = {}  # (name, ticket) of a joining host -> when it was first seen
         self._changing = asyncio.Lock()  # a host cannot cancel its join while it is being admitted
+        self._voters = self._find_voters()
+        self._revoked_until = 0  # tokens up to this revision were known to a node that has been removed
+
+    def on_config_applied(self) -> None:
+        """Revoke all tokens if a node has been removed. Their files are deleted only a moment later."""
+        before, self._voters = self._voters, self._find_voters()
+        if before - self._cluster.config.transport.nodes.keys():
+            self._revoked_until = self._cluster.revision
+
+    def _find_voters(self) -> set[NodeId]:
+        return {node.id for node in self._cluster.config.transport.nodes.values() if node.votes}
 
     # -- requests of joining hosts ---------------------------------------------------------------------------
 
@@ -337,11 +354,8 @@ class Admission:
         state = self._cluster.state
         if tokens.is_token(secret):
             path = tokens.token_path(secret)
-            entry = state.get(path)
-            used = (self._record(name) or {}).get("token")
-            if used and used["path"] == path:
-                return path
-            if entry is not None and not tokens.expired(bytes(entry.data), self._wall()):
+            is_own = self._token_of(name) == path and not self._is_node(name)
+            if self._read_token(tokens.used_path(path) if is_own else path) is not None:
                 return path
             self._passwords.require_attempt(address)
             self._passwords.count_attempt(address)
@@ -361,6 +375,19 @@ class Admission:
             if tokens.is_token(secret)
             else wrong
         )
+
+    def _read_token(self, path: str) -> Entry | None:
+        """Return the file of a token, or None if the token has expired or was revoked."""
+        entry = self._cluster.state.get(path)
+        if entry is None or entry.revision <= self._revoked_until or tokens.expired(bytes(entry.data), self._wall()):
+            return None
+        return entry
+
+    def _token_of(self, name: str) -> str:
+        """Return the path of the token with which a host is joining, or "". It is in the tokens' folder."""
+        token = (self._record(name) or {}).get("token")
+        path = str(token.get("path")) if isinstance(token, dict) else ""
+        return path if path.rpartition("/")[0] == tokens.FOLDER else ""
 
     def _check_quorum(self) -> None:
         """Raise NoQuorum if this node cannot add nodes."""
@@ -410,11 +437,11 @@ class Admission:
         conditions, parts = dict[str, int](), [Part(op="mkdir", path=JOINING_FOLDER, parents=True)]
         kept = None
         if token is not None:
-            entry = self._cluster.state.get(token)
+            entry = self._read_token(token)
             if entry is None:
-                raise NotAdmitted("another host has just used this token")
+                raise NotAdmitted("another host has just used this token, or it was revoked")
             conditions[token], kept = entry.revision, {"path": token, "data": bytes(entry.data).decode()}
-            parts.append(Part(op="rm", path=token))
+            parts += [Part(op="rm", path=token), Part(op="put", path=tokens.used_path(token), data=bytes(entry.data))]
         record = {"identity": host.identity.hex(), "nodeid": node, "ticket": _digest(ticket), "token": kept}
         parts.append(Part(op="put", path=f"{JOINING_FOLDER}/{host.name}", data=json.dumps(record).encode() + b"\n"))
         credentials = self._cluster.state.get(DEVICE_CREDENTIALS)
@@ -425,16 +452,23 @@ class Admission:
         await self._cluster.change(conditions, parts)
 
     async def _remove_record(self, name: str, used: bool = False) -> None:
-        """Remove the record of a join. used: True if its token has been used up; otherwise, the token is restored."""
-        record = self._record(name)
-        if record is None:
+        """Remove the record of a join. used: True if its token has been used up; otherwise, a valid one is restored."""
+        if self._record(name) is None:
             return
-        parts = [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
-        if record["token"] and not used:
-            parts.append(Part(op="mkdir", path=tokens.FOLDER, parents=True))  # the folder may have been removed
-            parts.append(Part(op="put", path=record["token"]["path"], data=record["token"]["data"].encode()))
-        with contextlib.suppress(NoSuchEntry):  # the host removes the record too, at the end of its join
-            await self._cluster.change({}, parts)
+        conditions, parts = dict[str, int](), [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
+        token = self._token_of(name)
+        kept = self._cluster.state.get(tokens.used_path(token)) if token else None
+        if kept is not None:
+            conditions[kept.path] = kept.revision
+            parts.append(Part(op="rm", path=kept.path))
+            if not used and self._read_token(kept.path) is not None:
+                parts.append(Part(op="put", path=token, data=bytes(kept.data)))
+        try:
+            with contextlib.suppress(NoSuchEntry):  # the host removes the record too, at the end of its join
+                await self._cluster.change(conditions, parts)
+        except Conflict:  # the token has just been revoked
+            with contextlib.suppress(NoSuchEntry):
+                await self._cluster.change({}, parts[:1])
 
 
 def _digest(ticket: str) -> str:

@@ -92,6 +92,10 @@ class NodeCluster:
         return self._node.replica.state
 
     @property
+    def revision(self) -> int:
+        return self._node.replica.state.index
+
+    @property
     def cluster_key(self) -> bytes:
         return self._keyring.current.secret
 

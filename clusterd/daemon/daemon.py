@@ -557,6 +557,7 @@ class Daemon:
         self._event_log.on_config(event)
         self._views.problems.restart = compare_configs(self._files.config, event.config).needs_restart
         self._periodic.nodes_changed()
+        self.backend.admission.on_config_applied()
         self.backend.local.specials.count_members_change()
         self.backend.on_tree_change()  # copies of the tree also contain this node's name
 

@@ -59,6 +59,10 @@ class Cluster:
         self.log: list[str] = []
         self._index = 0
 
+    @property
+    def revision(self) -> int:
+        return self._index
+
     def objections(self, text: bytes) -> list[str]:
         assert load_config(text, NodeSelector(node="n1")).config_version == self.config.config_version + 1
         return self.against
@@ -408,7 +412,50 @@ async def test_a_join_can_be_cancelled_after_all_tokens_were_revoked(world: Worl
     await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
     await world.cluster.change({}, [Part(op="rm", path=tokens.FOLDER, recursive=True)])
     assert (await world.admission.cancel_join("hp4", TICKET))["stays"] is False
-    assert not world.there(f"{JOINING_FOLDER}/hp4")
+    assert not world.there(f"{JOINING_FOLDER}/hp4") and not world.there(tokens.token_path(TOKEN))
+
+
+def remove_node(world: World, node: int) -> None:
+    text = amend.next_version(world.cluster.config.text, lambda draft: amend.remove_node(draft, node))
+    world.cluster.config = load_config(text, NodeSelector(node="n1"))
+    world.admission.on_config_applied()
+
+
+async def test_the_removal_of_a_node_revokes_the_tokens_before_their_files_are_deleted(world: World):
+    remove_node(world, 3)
+    with pytest.raises(NotAdmitted):
+        await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
+    await world.put(tokens.token_path(TOKEN), tokens.token_file(NOW + 600, "root"))
+    assert (await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET))["nodeid"]
+
+
+@pytest.mark.parametrize("event", ["expired", "revoked", "joined", "joined and removed"])
+async def test_a_join_record_does_not_keep_a_token_alive(world: World, event: str):
+    await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
+    if event == "expired":
+        world.now += 600
+    elif event == "revoked":
+        await world.cluster.change({}, [Part(op="rm", path=tokens.FOLDER, recursive=True)])
+    else:
+        world.cluster.vote(4)
+        world.admission.on_config_applied()
+    if event == "joined and removed":
+        remove_node(world, 4)
+    with pytest.raises(NotAdmitted):
+        await world.admission.check("10.0.0.4", TOKEN, HP4)
+    await world.admission.cancel_join("hp4", TICKET)
+    assert not world.there(tokens.token_path(TOKEN))
+
+
+async def test_a_planted_join_record_writes_no_file(world: World):
+    """Otherwise, a node could add an API token a minute after its removal."""
+    token = {"path": "priv/planted", "data": "x"}
+    record = {"identity": "", "nodeid": 9, "ticket": "", "token": token}
+    await world.put(f"{JOINING_FOLDER}/hp9", json.dumps(record).encode())
+    await world.put(tokens.used_path("priv/planted"), tokens.token_file(NOW + 600, "root"))
+    for world.now in (0.0, JOIN_DEADLINE):
+        await world.admission.remove_unfinished_joins()
+    assert not world.there(f"{JOINING_FOLDER}/hp9") and not world.there("priv/planted")
 
 
 async def test_an_interrupted_join_can_be_repeated_with_the_same_token(world: World):
