@@ -157,7 +157,7 @@ def remove_node(
         try:
             for reason in certificate_renewal.renew_certificates(client, replace=True):
                 report(f"created {reason}")
-            if made := quorum_device.renew_key(client):
+            if made := quorum_device.renew_key(client, replace=True):
                 report(f"created {made}")
             ssh_keys.forget_removed_nodes(client)
         except ClientError as error:  # the removal itself is complete

@@ -11,12 +11,14 @@ from clusterd.client import Client, Conflict, Failed, NoDaemon, NoQuorum, NotFou
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
+    from clusterd.setup.exposure import Exposure
     from clusterd.setup.leave import Leftovers
     from clusterd.state.node_paths import NodePaths
 
 
 def delnode(context: CommandContext) -> int:
     from clusterd.setup import leave as leaving
+    from clusterd.setup.exposure import find_exposures
 
     steps = Steps(context)
 
@@ -35,6 +37,7 @@ def delnode(context: CommandContext) -> int:
             )
         except NotFound:
             return _already_removed(context, client)
+        review = find_exposures(client, node["name"])  # afterwards, when the node can no longer add anything
     name, files = node["name"], f"nodes/{node['name']}"
     answer = {
         "node": {"id": node["id"], "name": name},
@@ -45,12 +48,26 @@ def delnode(context: CommandContext) -> int:
         "job_names": {path: list(names) for path, names in left.jobs.items()},
         "files": files,
         "left": list(left.files),
+        "review": [one._asdict() for one in review],
         "changed": [f"{name} was removed from the cluster"],
         "steps": steps.done,
     }
     would = f"{name} (id {node['id']}) would be removed"
-    context.print_answer(answer, lambda: would if context["dry-run"] else _next_steps(name, left, files))
+    text = would if context["dry-run"] else _next_steps(name, left, files)
+    context.print_answer(answer, lambda: f"{text}\n\n{_describe_review(name, review)}")
     return 0
+
+
+def _describe_review(name: str, review: list[Exposure]) -> str:
+    """Return a line for each thing to review, with its command."""
+    from clusterd.setup.guests import join_first
+
+    lines = [f"{name} could read and change everything. If it may be in the wrong hands, review or replace:"]
+    width = max(len(one.command) for one in review)
+    for one in review:
+        names = f": {join_first([each[:64] for each in one.names])}" if one.names else ""
+        lines.append(f"  {one.command:{width}}  # {one.what}{names}")
+    return "\n".join(map(printable, lines))
 
 
 def _already_removed(context: CommandContext, client: Client) -> int:
@@ -72,6 +89,7 @@ def _already_removed(context: CommandContext, client: Client) -> int:
         "job_names": {},
         "files": None,
         "left": [],
+        "review": [],
         "changed": [],
         "steps": [],
     }

@@ -51,7 +51,7 @@ async def remove(request: Request, cluster: AsyncClient, status: Status) -> Dial
         command="delnode",
         title=f"Remove {chosen['name']}" if chosen else "Remove a node",
         text="The node's keys become invalid immediately, so it cannot rejoin by itself. Its files stay in "
-        f"nodes/{chosen['name'] if chosen else 'NAME'}.",
+        f"nodes/{chosen['name'] if chosen else 'NAME'}. All users must log in again afterwards.",
         facts=await _effects(cluster, status, chosen, guests) if chosen else (),
         fields=tuple(fields),
         button="Remove",

@@ -152,7 +152,8 @@ async def rotate_key(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="key rotate",
         title="Replace the cluster key",
-        text="All nodes change to a new key while they run. Offline nodes receive it when they return.",
+        text="All nodes change to a new key while they run. Offline nodes receive it when they return. "
+        "All users must log in again afterwards.",
         fields=(),
         button="Replace",
         back=BACK,
