@@ -32,7 +32,6 @@ __all__ = [
     "GLOBAL_OPTIONS",
     "GROUPS",
     "GROUP_WORDS",
-    "SECRET_OPTIONS",
     "TOPICS",
     "Argument",
     "Command",
@@ -81,5 +80,4 @@ TOPICS = {
 
 COMMANDS = tuple(command for commands in TOPICS.values() for command in commands)
 BY_WORDS = {tuple(command.words.split()): command for command in COMMANDS}
-SECRET_OPTIONS = frozenset(f"--{o.name}" for command in COMMANDS for o in command.options if o.secret)
 GROUP_WORDS = tuple(dict.fromkeys(words[0] for words in BY_WORDS if len(words) > 1))

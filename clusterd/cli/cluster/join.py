@@ -254,9 +254,7 @@ def _secret(context: CommandContext, address: str, port: int) -> str:
     from clusterd.setup.https_client import check_reachable
 
     if context["token-file"] is not None:
-        return _parse_token("--token-file", read_secret(context["token-file"]))
-    if context["token"] is not None:
-        return _parse_token("--token", context["token"])
+        return _parse_token(read_secret(context["token-file"]))
     if context["password-file"] is not None:
         return read_secret(context["password-file"])
     if is_interactive():
@@ -269,12 +267,12 @@ def _secret(context: CommandContext, address: str, port: int) -> str:
     return plain if tokens.is_token(plain) else secret
 
 
-def _parse_token(option: str, text: str) -> str:
+def _parse_token(text: str) -> str:
     from clusterd.admission import tokens
 
     token = text.strip().upper()
     if not tokens.is_token(token):
-        raise UsageError(f"{option}: invalid or incomplete token", _COPY_TOKEN)
+        raise UsageError("--token-file: invalid or incomplete token", _COPY_TOKEN)
     return token
 
 

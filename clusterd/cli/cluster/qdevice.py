@@ -118,8 +118,6 @@ def _token(context: CommandContext, arbiter: Arbiter) -> str:
     """Return the token from an option or a prompt."""
     if context["token-file"] is not None:
         text = read_secret(context["token-file"])
-    elif context["token"] is not None:
-        text = read_secret("-") if context["token"] == "-" else context["token"]
     else:
         text = prompt_secret(
             f"Token from `clusterd-qnetd invite` on {arbiter.host} (for corosync-qnetd, see --corosync)",

@@ -76,7 +76,6 @@ COMMANDS = (
         (
             *LINKS,
             Option("token-file", "read the token from FILE (`-` for stdin)", "FILE", complete="file"),
-            Option("token", "token from `join-token`", "TOKEN", hidden=True, secret=True),
             _PASSWORD,
             Option("code-file", "read the code of `admin` from FILE (`-` for stdin)", "FILE", complete="file"),
             Option("fingerprint", "certificate fingerprint of ADDR; default: prompt", "FP"),

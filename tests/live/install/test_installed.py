@@ -452,12 +452,12 @@ def test_root_follows_no_links_of_the_daemons_user(package: Path, tmp_path: Path
                     ["doctor"],
                     ["fs", "discarded"],
                     ["leave", "--yes"],
-                    ["add", one.address(), "--token", token],
+                    ["add", one.address(), "--token-file", "-"],
                     ["stop"],
                     ["start"],
                 ):
                     two.run(
-                        "timeout", "20", CTL, *words, check=False
+                        "timeout", "20", CTL, *words, check=False, stdin=token
                     )  # may fail, because its own files are swapped too
                     assert two.run_line(show).stdout == before, words
                 assert swapper.poll() is None

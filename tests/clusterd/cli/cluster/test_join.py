@@ -89,7 +89,6 @@ def test_token_is_read_from_a_file_or_standard_input(add, tmp_path: Path):
     (tmp_path / "token").write_text(f"{TOKEN}\n\nValid for one host\n")
     assert add("--token-file", str(tmp_path / "token")).sent == [TOKEN]
     assert add("--token-file", "-", stdin=TOKEN.lower().encode()).sent == [TOKEN, TOKEN]
-    assert add("--token", TOKEN).sent == [TOKEN, TOKEN, TOKEN]
     assert add("--password-file", "-", *TRUSTED, stdin=b"secret\n").sent[-1] == "secret"
 
 
@@ -104,12 +103,11 @@ def test_token_is_prompted_for(add, monkeypatch: pytest.MonkeyPatch):
     assert "incomplete token" in add().err
 
 
-@pytest.mark.parametrize("option", ["--token", "--token-file"])
-def test_incomplete_token_is_rejected(add, option: str):
+def test_incomplete_token_is_rejected(add):
     """An incomplete token is rejected instead of being tried as the cluster's password."""
     cut = "GAD2O2ETMM54NXG2NWZSZD6BVY.Y2BEE"
-    done = add(option, cut) if option == "--token" else add(option, "-", stdin=cut.encode())
-    assert (done.status, f"{option}: invalid or incomplete token" in done.err) == (2, True)
+    done = add("--token-file", "-", stdin=cut.encode())
+    assert (done.status, "--token-file: invalid or incomplete token" in done.err) == (2, True)
 
 
 @pytest.mark.parametrize("weak", ["x", "12345678", "lab-n1-n2-n3"])
