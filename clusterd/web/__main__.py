@@ -31,7 +31,7 @@ from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
 from clusterd.setup import discovery
 from clusterd.web import limits
-from clusterd.web.app import make_app
+from clusterd.web.app import MAX_HEAD, make_app
 from clusterd.web.changes import Changes
 from clusterd.web.discovery import DiscoveryServer, serve_discovery
 from clusterd.web.routes import all_routes
@@ -172,7 +172,7 @@ class Server(uvicorn.Server):
             headers=[("Connection", "close")],
             timeout_graceful_shutdown=2,  # do not wait for hosts that have been switched off
             backlog=64,  # also the number of connections that asyncio accepts before it handles other events
-            h11_max_incomplete_event_size=16384,
+            h11_max_incomplete_event_size=MAX_HEAD,
         )
         config.load()
         config.ssl = identity.context

@@ -14,7 +14,7 @@ from clusterd.control.requests import MAX_CODE
 from clusterd.web.callers import COOKIE, end_session, start_session
 from clusterd.web.commands import LAST_SECONDS, Commands
 from clusterd.web.render import THEMES, render
-from clusterd.web.requests import address_of, read_form
+from clusterd.web.requests import MAX_REPEATED, address_of, read_form
 
 _YEAR = 365 * 86400
 
@@ -48,7 +48,7 @@ class LoginPage:
 
     async def show(self, request: Request) -> Response:
         query = request.query_params
-        return await self._form(request, query.get("once", ""), query.get("next", "/"))
+        return await self._form(request, query.get("once", "")[:MAX_REPEATED], query.get("next", "/"))
 
     async def log_in(self, request: Request) -> Response:
         """Check a submitted form. Links are used only by a form, because programs may follow links to preview them."""
@@ -104,4 +104,5 @@ class LoginPage:
 
 def local_path(path: str) -> str:
     """Return the path if it is one of our pages, else that of the first page. `//host` would be another website."""
-    return path if path.startswith("/") and not path.startswith(("//", "/\\")) else "/"
+    is_ours = path.startswith("/") and not path.startswith(("//", "/\\"))
+    return path if is_ours and len(path) <= MAX_REPEATED else "/"

@@ -20,7 +20,9 @@ from clusterd.control.responses.status import Status
 from clusterd.host.extensions import read_full_status
 from clusterd.web.callers import COOKIE, Callers, start_session
 from clusterd.web.joining import HTTP_STATUS
+from clusterd.web.pages.login import local_path
 from clusterd.web.render import render
+from clusterd.web.requests import MAX_REPEATED
 
 Load = Callable[[Request, AsyncClient, Status], Awaitable[Mapping[str, Any] | Response]]
 """Returns the variables of a page's template, or another response such as a redirection.
@@ -79,6 +81,10 @@ class Page:
     async def _explain(self, request: Request, error: ClientError, user: str) -> Response:
         """Return the response to a request that has failed. user: "" if the daemon has not identified them."""
         code, frame = HTTP_STATUS.get(error.code, 500), {"status": None, "user": "", "may_change": True}
+        if not user and len(str(request.url)) > MAX_REPEATED:
+            return (
+                _log_in_first(request, error) if isinstance(error, Denied) else PlainTextResponse(error.message, code)
+            )
         if self._keep is not None and request.method == "POST":
             with contextlib.suppress(ClientError):  # the form is not valid
                 return render(request, self._template, {**frame, **await self._keep(request, error)}, code)
@@ -98,5 +104,5 @@ def _log_in_first(request: Request, error: Denied) -> Response:
     """Send the browser to the login page, and from there back to this page."""
     if "x-parts" in request.headers:  # an open page, whose script then loads the login page
         return PlainTextResponse(error.message, 401)
-    wanted = request.url.path + (f"?{request.url.query}" if request.url.query else "")
+    wanted = local_path(request.url.path + (f"?{request.url.query}" if request.url.query else ""))
     return RedirectResponse("/login" if wanted == "/" else f"/login?next={quote(wanted)}", 303)
