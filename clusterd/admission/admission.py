@@ -90,7 +90,7 @@ class Cluster(Protocol):
     def state(self) -> TreeState: ...
     @property
     def revision(self) -> int:
-        """The position of the tree in the log, even while the tree is not readable."""
+        """The tree's revision, even while the tree is not readable."""
         ...
 
     @property

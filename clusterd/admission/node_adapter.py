@@ -93,7 +93,7 @@ class NodeCluster:
 
     @property
     def revision(self) -> int:
-        return self._node.replica.state.index
+        return self._node.replica.state.revision
 
     @property
     def cluster_key(self) -> bytes:

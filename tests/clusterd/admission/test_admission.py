@@ -61,7 +61,7 @@ class Cluster:
 
     @property
     def revision(self) -> int:
-        return self._index
+        return self.state.revision
 
     def objections(self, text: bytes) -> list[str]:
         assert load_config(text, NodeSelector(node="n1")).config_version == self.config.config_version + 1
