@@ -369,7 +369,6 @@ class Admission:
                 return None
             wrong = "wrong password: use the cluster's password (set by `clusterctl password`), not root's"
             wrong = WRONG_CODE if code else wrong
-        self._log.warning(f"admission: {address} refused: {wrong}")
         raise NotAdmitted(
             f"{wrong}. Run `clusterctl join-token` on a member to create a new token"
             if tokens.is_token(secret)

@@ -79,7 +79,7 @@ class Login:
         self._token_uses[name] = int(now)
         if len(self._token_uses) > MAX_TOKEN_USES:
             del self._token_uses[next(iter(self._token_uses))]
-        return WebUser(name, token.role)
+        return WebUser(name, token.role, is_token=True)
 
     def encode_token_uses(self) -> bytes:
         """Encode this node's status value TOKEN_USES."""

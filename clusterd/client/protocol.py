@@ -151,9 +151,9 @@ class ClientProtocol:
         self._next = 0
         self.piece_bytes = 0
 
-    def hello(self, client: str, credential: str = "") -> bytes:
-        """Return the greeting. credential: see `AsyncClient`."""
-        given = {"credential": credential} if credential else {}
+    def hello(self, client: str, credential: str = "", origin: str = "") -> bytes:
+        """Return the greeting. credential, origin: see `AsyncClient`."""
+        given = {key: value for key, value in (("credential", credential), ("origin", origin)) if value}
         return frames.pack({"hello": PROTOCOL, "client": client, **given})
 
     def request(self, operation: str, arguments: Mapping[str, Any]) -> tuple[int, bytes]:

@@ -269,7 +269,7 @@ VALUE_LIST = Operation(
     summary="List the status values that all nodes have set for a key.",
 )
 LOG_WRITE = Operation(
-    "log_write", "write", ask.WriteLog, status.LogWritten, http="POST /log", summary="Add an entry to the cluster log."
+    "log_write", "write", ask.WriteLog, status.LogWritten, http="POST /log", summary="Add a note to the cluster log."
 )
 LOG_READ = Operation(
     "log_read",
@@ -315,7 +315,7 @@ WEB_IDENTITY = Operation("web_identity", "web", ask.NoArguments, cluster.WebIden
 # Users of the web interface
 WEB_LOGIN = Operation("web_login", "web", ask.LogIn, cluster.LoggedIn)
 WEB_RENEW = Operation("web_renew", "web", ask.RenewTicket, cluster.LoggedIn)
-WEB_LOGOUT = Operation("web_logout", "web", ask.RenewTicket, cluster.LoggedOut)
+WEB_LOGOUT = Operation("web_logout", "web", ask.LogOut, cluster.LoggedOut)
 WEB_TOTP = Operation("web_totp", "web", ask.ChangeTotp, cluster.LoggedIn)
 WEB_LINK = Operation("web_link", "owner", ask.NoArguments, cluster.WebLink)
 

@@ -244,6 +244,10 @@ class RenewTicket(Request):
     ticket: str = Field(max_length=MAX_SECRET, repr=False)
 
 
+class LogOut(RenewTicket):
+    address: str = Field(default="", max_length=64)
+
+
 class AwaitConfirmation(Request):
     """A request to wait for the outcome of an unconfirmed change."""
 
@@ -278,13 +282,13 @@ class Recover(Change):
     """A request to recover a cluster that has lost its majority.
 
     members, revision: as returned by `recovery`.
-    who:               the operator and their host, for the cluster log.
+    who:               ignored; the cluster log names the caller.
     """
 
     timeout: Seconds = 120.0
     members: list[int] = Field(min_length=1, max_length=1024)
     revision: int = Field(ge=0)
-    who: str = Field(max_length=200)
+    who: str = Field(default="", max_length=200)
 
 
 class PathRequest(Request):
@@ -551,7 +555,10 @@ class ListValues(Request):
 
 
 class WriteLog(Change):
-    """A request to add an entry to the cluster log. pid: the process that the entry is about; None for the client."""
+    """A request to add an entry to the cluster log.
+
+    user, pid: the author and the process; None for the client. Only root and the daemon's user can choose them.
+    """
 
     timeout: Seconds = 10.0
     text: str

@@ -70,6 +70,7 @@ from clusterd.daemon.votes import change_votes
 from clusterd.handlers import running_version
 from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.handlers.operations import OPERATIONS
+from clusterd.handlers.record import Record
 from clusterd.handlers.running_version import RunningVersion
 from clusterd.handlers.status import NodeViews
 from clusterd.host import interfaces, network_card
@@ -270,6 +271,14 @@ class Daemon:
         repair = partial(self._driver.call_core, node.repair_store)
         self._verifier = StoreVerifier(self._store.root, replica, repair, self._views.on_verified, self._log)
         self._verifier.start()
+        self.backend.record = Record(
+            self.backend.local.write_log,
+            self._log,
+            self._authority,
+            lambda path: replica.state.get(path) is not None,
+            time.monotonic,
+            loop.call_later,
+        )
         self._server = ControlServer(
             self.backend,
             OPERATIONS,
@@ -277,6 +286,7 @@ class Daemon:
             self._log,
             lab=options.lab,
             authority=self._authority,
+            record=self.backend.record,
         )
         await self._server.start()
         self._programs_server = IpcServer(loop, options.socket, self.programs, self._driver.after_events, self._log)

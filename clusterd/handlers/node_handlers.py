@@ -39,6 +39,7 @@ from clusterd.handlers.leases import LocalLeases
 from clusterd.handlers.network import NetworkMeasurements
 from clusterd.handlers.node_values import NodeValues
 from clusterd.handlers.pending_changes import PendingChanges
+from clusterd.handlers.record import Record
 from clusterd.handlers.status import NodeViews
 from clusterd.handlers.store_waits import Reopening
 from clusterd.handlers.tree_history import TreeHistory
@@ -115,6 +116,8 @@ class NodeHandlers:
         self.admin = Administration(context, self.local.write_log)
         self.admission: Admission
         """Handles joining hosts. Set by the daemon."""
+        self.record: Record
+        """Set by the daemon."""
         self.login: Login
         """Set by the daemon."""
         self.arbiter_check: ArbiterCheck

@@ -153,7 +153,6 @@ def remove_node(
         check_node_change(client, partial(amend.remove_node, node=node["id"]))
     if confirm(node):
         remove_from_nodelist(client, node, report)
-        audit.log(client, f"{name} (id {node['id']}) was removed from the cluster")
         try:
             for reason in certificate_renewal.renew_certificates(client, replace=True):
                 report(f"created {reason}")

@@ -387,7 +387,7 @@ def _rollback(
             with contextlib.suppress(ClientError):
                 confirm()
                 return
-        with Client(client.path, name="clusterctl", credential=client.credential) as own:
+        with Client(client.path, name="clusterctl", credential=client.credential, origin=client.origin) as own:
             _restore(own, before, had, new, lambda _: None)
 
     def finish() -> None:

@@ -60,9 +60,10 @@ class Callers:
     @contextlib.asynccontextmanager
     async def client_for(self, request: HTTPConnection) -> AsyncIterator[AsyncClient]:
         """Connect to the daemon with the permissions of the request's user. Raises NotLoggedIn and ClientError."""
-        async with AsyncClient(self._path, name="clusterd-web", credential=credential_of(request)) as client:
+        credential, address = credential_of(request), address_of(request)
+        async with AsyncClient(self._path, name="clusterd-web", credential=credential, origin=address) as client:
             await client.connect()
-            self._on_admitted(address_of(request))
+            self._on_admitted(address)
             yield client
 
     async def wait_until_revoked(self, request: HTTPConnection, permission: str) -> None:

@@ -140,11 +140,10 @@ class Host:
 
     async def announce(self, activity: Activity, text: str) -> None:
         """Record what has happened to a guest in the logs and in the cluster's history. text: starts with a verb."""
-        user = activity.caller.user
-        text += f" (by {user})" if user else ""
-        self.note(activity.vmid, text)
+        user = activity.caller.user  # only a claim; the daemon has recorded the request with the real caller
+        self.note(activity.vmid, f"{text} (by {user})" if user else text)
         with suppress(ClientError):
-            await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterctl" if user else "clusterd")
+            await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterd-guests")
 
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
         """Report a problem until it is replaced, or withdraw it."""

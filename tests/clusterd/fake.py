@@ -13,8 +13,11 @@ from cfs.errors import Conflict, Denied, Exists, NoSuchEntry
 from clusterd.control.errors import describe
 from clusterd.control.log_kinds import kind_of
 from clusterd.control.requests import JoiningHost
+from clusterd.control.server.credentials import Authority, Peer
+from clusterd.handlers.record import Record
 from tests.clusterd.fake_files import FakeFiles
 from tests.clusterd.fake_network import FakeNetwork
+from transport.core import SilentLog
 from transport.errors import BadArgument, NoQuorum, OutcomeUnknown
 from transport.groups import Reason
 
@@ -34,6 +37,7 @@ class FakeClient:
     """A connected client that reads what it is sent while `writable` is true."""
 
     pid = 7
+    caller = Peer(7, 0, 0)
     connected = True
     has_unstarted_requests = False
     max_queue = 256
@@ -142,6 +146,7 @@ class FakeBackend(FakeFiles):
         self.cuts: list[dict[str, int]] = []
         self.values: dict[str, bytes] = {}
         self.entries: list[dict[str, Any]] = []
+        self.record = Record(self.write_log, SilentLog(), Authority(), lambda _: False, lambda: 0.0, lambda *_: None)
         self.log_watchers: list[Callable[[Any], None]] = []
         self.debug = self.terminal = False
         self.lost: list[int] = []

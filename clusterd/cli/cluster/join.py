@@ -125,7 +125,6 @@ def token(context: CommandContext) -> int:
         who, _ = audit.current_user()
         client.mkdir(tokens.FOLDER, parents=True)
         client.put(tokens.token_path(made), tokens.token_file(expires, who))
-        audit.log(client, "a join token was created")
     address = next(node["addresses"][0] for node in status["nodes"] if node["local"])
     answer = {"token": made, "expires": expires, "address": address}
     until = time.strftime("%H:%M" if ttl < 43200 else "%Y-%m-%d %H:%M", time.localtime(expires))
@@ -307,7 +306,7 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
 
 
 def certificates(context: CommandContext) -> int:
-    from clusterd.setup import audit, certificate_renewal, create, quorum_device, ssh_keys
+    from clusterd.setup import certificate_renewal, create, quorum_device, ssh_keys
 
     dry_run, warnings = bool(context["dry-run"]), list[str]()
     if context["ssh"]:
@@ -328,8 +327,6 @@ def certificates(context: CommandContext) -> int:
 
             made = [*made, *ssh_host.share(client, dry_run)]
             warnings = list(ssh_host.find_problems())
-        if made and not dry_run:
-            audit.log(client, f"created {'; '.join(made)}")
     lines = [f"{'would create' if dry_run else 'created'} {one}" for one in made]
     lines = lines or ["all certificates are already valid"]
     lines += [f"{styled('!!', '33')}  {printable(warning)}" for warning in warnings]
@@ -351,7 +348,7 @@ def _check_own_host(context: CommandContext) -> None:
 
 def change_password(context: CommandContext) -> int:
     from clusterd.admission import password
-    from clusterd.setup import audit, create
+    from clusterd.setup import create
 
     with context.client() as client:
         check_may_change(client)
@@ -365,7 +362,6 @@ def change_password(context: CommandContext) -> int:
         with context.client() as client, contextlib.suppress(NotFound):
             client.remove(password.PATH)
             removed = True
-            audit.log(client, "the password for adding nodes was removed")
         done = "password removed" if removed else "the password is already removed"
         changes = [done] if removed else []
         context.print_answer(
@@ -379,8 +375,7 @@ def change_password(context: CommandContext) -> int:
     if not secret:
         raise UsageError("the password is empty", "to remove the current password, use --remove")
     with context.client() as client:
-        if changed := create.set_password(client, secret):
-            audit.log(client, "the password for adding nodes was changed")
+        changed = create.set_password(client, secret)
     done = "password set" if changed else "the password is already set; nothing was changed"
     context.print_answer({"password": True, "changed": [done] if changed else []}, lambda: done)
     return 0

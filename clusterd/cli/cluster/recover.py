@@ -7,7 +7,6 @@ the revision or the members have changed in the meantime.
 
 from __future__ import annotations
 
-import os
 import sys
 import textwrap
 import time
@@ -64,7 +63,7 @@ def recover(context: CommandContext) -> int:
             text = f"the files are at revision {seen['revision']}, not {revision}"
             hint = "nothing was changed; check again with --dry-run"
             raise Conflict(text, hint, seen["node_id"], current_revision=seen["revision"])
-        answer = client.recover(seen, _operator())
+        answer = client.recover(seen)
     context.print_answer(answer, lambda: "\n".join(_result(answer)))
     return 1 if answer["remaining"] else 0
 
@@ -73,17 +72,6 @@ def _confirmed(cluster: str) -> bool:
     sys.stderr.write(f"To confirm, type the name of the cluster ({printable(cluster)}): ")
     sys.stderr.flush()
     return sys.stdin.readline().strip() == cluster
-
-
-def _operator() -> str:
-    """Return the user running this command and the address they logged in from, for the cluster log."""
-    from clusterd.setup import audit
-
-    if audit.is_web_user():
-        return audit.describe_user()[:200]
-    sudo, address = os.environ.get("SUDO_USER"), audit.login_address()
-    name = audit.user_name() + (f" (sudo by {sudo})" if sudo else "")
-    return f"{name} from {address}"[:200] if address else name[:200]
 
 
 def _obstacle(seen: Recovery) -> str:

@@ -129,7 +129,7 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup, orig
     for vmid in held:
         client.put(held_guests.hold_path(vmid), held_guests.TEXT)
     done = Restoration([entry for entry in chosen if entry.path in plan], paths, overwrite=True)
-    done.run(client, current, f"{{}} entries were restored from a backup of {_date(backup)}")
+    done.run(client, current)
     answer |= {"entries": done.rows, "revived": done.revived}
     context.print_answer(answer, lambda: "\n".join(done.lines()))
     return done.status

@@ -116,17 +116,8 @@ def rm(context: CommandContext) -> int:
         else:
             part = {"op": "rm", "path": path, "recursive": recursive}
             changed = _change_if(client, context, part, {path: revision}, path)
-        _log_for_web_user(client, f"{changed['path']} was deleted")
     context.print_answer(changed, lambda: f"{printable(changed['path'])}  removed at revision {changed['revision']}")
     return 0
-
-
-def _log_for_web_user(client: Client, text: str) -> None:
-    """Add a change by a user of the web interface to the cluster log. Programs on the nodes change files too often."""
-    if "CLUSTERD_USER" in os.environ:
-        from clusterd.setup import audit
-
-        audit.log(client, text)
 
 
 def _change_if(
@@ -140,7 +131,6 @@ def _change_if(
 def mkdir(context: CommandContext) -> int:
     with context.client() as client:
         changed = client.mkdir(context["PATH"], parents=context["parents"] or False, **write_options(context))
-        _log_for_web_user(client, f"the directory {changed['path']} was created")
     context.print_answer(changed, lambda: f"{printable(changed['path'])}  created at revision {changed['revision']}")
     return 0
 
@@ -152,7 +142,6 @@ def mv(context: CommandContext) -> int:
             changed = _change_if(client, context, {"op": "mv", "path": old, "to": new}, {new: 0}, new)
         else:
             changed = client.move(old, new, **write_options(context))
-        _log_for_web_user(client, f"{old.strip('/')} was renamed to {changed['path']}")
     source = printable(context["FROM"].strip("/"))
     context.print_answer(
         changed, lambda: f"{source}  moved to {printable(changed['path'])} at revision {changed['revision']}"

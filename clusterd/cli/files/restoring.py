@@ -45,13 +45,11 @@ class Restoration:
     overwrite: bool
     rows: list[dict[str, Any]] = field(default_factory=list)
 
-    def run(self, client: Client, current: Mapping[str, Entry], note: str) -> None:
+    def run(self, client: Client, current: Mapping[str, Entry]) -> None:
         """Restore the entries one by one. Continue if one is refused, but stop if nothing can be written.
 
         current: the tree's entries, at least those at the paths to restore.
-        note:    the entry for the cluster log, with {} for the number of restored entries.
         """
-        from clusterd.setup import audit
 
         stopped = None
         for kept in self.chosen:
@@ -74,9 +72,8 @@ class Restoration:
             except ClientError as error:
                 row |= {"result": "refused", "message": error.message}
             self.rows.append(row)
-        if restored := sum(row["result"] == "restored" for row in self.rows):
-            audit.log(client, note.format(restored))
         if stopped is not None:
+            restored = sum(row["result"] == "restored" for row in self.rows)
             text = f"{restored} of {len(self.chosen)} entries were restored; to continue, run the command again"
             stopped.message += f" ({text})"
             raise stopped

@@ -11,7 +11,6 @@ from clusterd.cli.cluster.join import format_qr
 from clusterd.cli.context import CommandContext
 from clusterd.cli.steps import is_interactive, read_code
 from clusterd.client import Client, Denied, NotFound, UsageError
-from clusterd.setup import audit
 
 _TRIES = 3
 
@@ -28,7 +27,6 @@ def enable(context: CommandContext) -> int:
         factor = totp.new_factor()
         _show(context, factor, factor.format_uri(name, client.status()["cluster"]["name"]))
         client.cas(user_path(name), totp.with_factor(file, _confirm(factor)), revision)
-        audit.log(client, f"the second factor of user {name} was enabled")
     return _report(context, True, f"{name} now needs a code to log in{' or to add a host' * (name == ADMIN)}")
 
 
@@ -41,7 +39,6 @@ def reset(context: CommandContext) -> int:
         if context["dry-run"]:
             return _report(context, False, f"the second factor of {name} would be removed")
         client.cas(user_path(name), totp.with_factor(file, None), revision)
-        audit.log(client, f"the second factor of user {name} was removed")
     return _report(context, False, f"the second factor of {name} was removed")
 
 

@@ -12,7 +12,6 @@ from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext
 from clusterd.cli.web import records
 from clusterd.client import Conflict, NotFound, UsageError
-from clusterd.setup import audit
 
 _ABOUT_ADMIN = "the password of `admin` is the cluster's password", "run `clusterctl password` to change it"
 
@@ -81,7 +80,6 @@ def password(context: CommandContext) -> int:
             role = web_users.user_role(name, record["data"]) or "viewer"
             file = totp.keep_factor(record["data"], user_file(_read_password(context), role))
             client.cas(user_path(name), file, record["revision"])
-            audit.log(client, f"the password of user {name} was changed")
     done = f"the password of {name} {'would be' if context['dry-run'] else 'was'} changed"
     context.print_answer({"user": name, "changed": [done]}, lambda: done)
     return 0

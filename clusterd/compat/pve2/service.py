@@ -29,6 +29,7 @@ from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
 from clusterd.control.requests import MAX_ENTRIES
 from clusterd.handlers.node_values import RESERVED
+from clusterd.handlers.record import tag_of_note
 from clusterd.host import proxmox
 from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge
 
@@ -173,7 +174,7 @@ class Pve2Session:
         _require(len(body) > tag_end and not body[user_end - 1] and not body[tag_end - 1])
         if priority <= 7:  # pmxcfs ignores others, too
             user, tag, text = (_unescape(_text(part)) for part in (body[3:], body[user_end:], body[tag_end:]))
-            self._service.values.write_log(text, tag, user, priority, self._client.credentials.pid)
+            self._service.values.write_log(text, tag_of_note(tag), user, priority, self._client.credentials.pid)
         return b""
 
     def _get_log(self, body: bytes) -> bytes:

@@ -22,11 +22,11 @@ from pydantic import ValidationError
 from clusterd.control import errors, frames
 from clusterd.control.codes import PROTOCOL
 from clusterd.control.operation import HandledOperation
-from clusterd.control.operations import LOG_WRITE
 from clusterd.control.requests import Lease, Request
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.client_requests import ClientRequests
 from clusterd.control.server.credentials import Peer, peer_of
+from clusterd.control.server.recording import OnAnswer
 from clusterd.control.server.session import CHECK_INTERVAL, ENDING_SESSIONS, Session
 from clusterd.control.server.subscriptions import Subscription
 from clusterd.control.server.uploads import PIECE_BYTES, Contents
@@ -40,9 +40,6 @@ _FEW_ITEMS = 1024  # likewise; each invalid item costs time
 _AROUND_DATA = 64 * 1024  # bytes of a request in addition to the content of a file
 _MAX_ITEMS = 16_384
 _MAX_ID = 1 << 53
-_LAST_ENTRY = 10.0
-"""Seconds for which a user whose session has ended can still write to the cluster log. Otherwise, the change that ended
-it, such as a new password, would not be recorded."""
 _LOGGED_OUT = ("this session or API token is not valid, or no longer valid", "log in again")
 
 
@@ -81,10 +78,10 @@ class Connection(asyncio.Protocol):
         self._contents = Contents(0)
         self._requests = ClientRequests(server, self)
         self._subscriptions: dict[int, Subscription] = {}
+        self._recorded: dict[int, OnAnswer] = {}  # the unanswered requests that belong in the record
         self._greeted = False
         self._session: Session | None = None  # of the user for whom the process acts
         self._next_check: asyncio.TimerHandle | None = None
-        self._valid_at = 0.0  # when it was last valid, on the loop's clock
         self._leased = False  # used for a lease: a command that runs as another user may have inherited the socket
         self._open = False
         self._reading = True
@@ -147,6 +144,8 @@ class Connection(asyncio.Protocol):
         if self._next_check is not None:
             self._next_check.cancel()
         self._requests.cancel_all()
+        for ident in list(self._recorded):
+            self._record(ident, {})
         for subscription in self._subscriptions.values():
             subscription.close()
         self._subscriptions.clear()
@@ -190,6 +189,8 @@ class Connection(asyncio.Protocol):
         (self._server.readers_budget if self._shares_time else self._server.budget).call_soon(callback)
 
     def send(self, message: Mapping[str, Any], *more: Mapping[str, Any]) -> None:
+        if self._recorded:
+            self._record(message.get("id", -1), message)
         if "event" in message and self._session is not None and (refusal := self._check_user()) is not None:
             self._end_session(refusal)
         if self._open and not self._transport.is_closing():  # asyncio would log a write to a lost connection
@@ -295,6 +296,7 @@ class Connection(asyncio.Protocol):
         ident, name, arguments = message.get("id"), message.get("op"), message.get("args")
         self._contents.complete(arguments if isinstance(arguments, dict) else {})
         if not self._greeted and isinstance(version := message.get("hello"), int):
+            self.peer = self.caller = self._server.authority.with_origin(self.peer, message.get("origin"))
             self._greet(version, message.get("credential"))
         elif self._greeted and self._is_fresh(ident) and isinstance(name, str) and isinstance(arguments, dict):
             self._request(ident, name, arguments)
@@ -314,6 +316,8 @@ class Connection(asyncio.Protocol):
         self._greeted = True
         if version == PROTOCOL:
             refusal = None if credential is None else self._act_for(credential)
+            if refusal is not None and refusal["code"] == "DENIED" and self._server.record is not None:
+                self._server.record.on_wrong_credential(self.peer, credential if isinstance(credential, str) else "")
             self._send_hello(refusal)
             if refusal is not None:
                 self.close()
@@ -353,16 +357,11 @@ class Connection(asyncio.Protocol):
             return errors.describe(error, self._node.node_id)
         if user is None:
             return errors.make("DENIED", *_LOGGED_OUT, self._node.node_id)
-        self._valid_at = self._server.loop.time()
         if user != self.caller.user:
             self.caller = replace(self.peer, user=user)
             if self._server.authority.may_change(self.caller):
                 self._accept_large_requests()
         return None
-
-    def _may_log(self, name: str) -> bool:
-        """Return True if an operation records why the user's session has just ended."""
-        return name == LOG_WRITE.name and self._server.loop.time() <= self._valid_at + _LAST_ENTRY
 
     def _send_hello(self, error: dict[str, Any] | None) -> None:
         node = self._node
@@ -380,8 +379,18 @@ class Connection(asyncio.Protocol):
             hello["user"] = {"name": self.caller.user.name, "role": self.caller.user.role}
         self.send(hello if error is None else {**hello, "error": error})
 
+    def _record(self, ident: int, response: Mapping[str, Any]) -> None:
+        """Record the outcome of a request, if it belongs in the record. A bug there must not cost its answer."""
+        if on_answer := self._recorded.pop(ident, None):
+            try:
+                on_answer(response)
+            except Exception:
+                self._server.stats.bugs += 1
+                self._server.log.error("local socket: a request could not be recorded", exc_info=True)
+
     def _cancel(self, ident: int) -> None:
         self._requests.cancel(ident)
+        self._record(ident, {})
         subscription = self._subscriptions.pop(ident, None)
         if subscription is not None:
             subscription.close()
@@ -398,10 +407,11 @@ class Connection(asyncio.Protocol):
                 "open another connection",
             )
             return
-        if self._session is not None and (refusal := self._check_user()) is not None and not self._may_log(name):
+        if self._session is not None and (refusal := self._check_user()) is not None:
             self.send({"id": ident, "error": refusal})
             return
         request: Request | None = None
+        record = self._server.record
         try:
             operation = self._server.operations.get(name)
             if operation is None:
@@ -414,9 +424,13 @@ class Connection(asyncio.Protocol):
                 return
             denial = self._server.denial(self.caller, operation.permission)
             if denial:
+                if record is not None:
+                    record.on_denied(self.caller, operation)
                 self._refuse(ident, "DENIED", *denial)
                 return
             request = operation.request.model_validate(arguments)
+            if record is not None and (on_answer := record.on_request(self.caller, operation, request)):
+                self._recorded[ident] = on_answer
             if denied := self._denied_path(request):
                 self._refuse(ident, "DENIED", denied, "")
             elif operation.stream:

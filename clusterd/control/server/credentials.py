@@ -11,11 +11,12 @@ hello. The connection then has only the permissions of that user.
 from __future__ import annotations
 
 import grp
+import ipaddress
 import os
 import pwd
 import socket
 import struct
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal, Protocol
 
 from cfs.tree import permissions
@@ -38,6 +39,7 @@ class WebUser:
 
     name: str
     role: Role
+    is_token: bool = field(default=False, compare=False)
 
 
 class WebUsers(Protocol):
@@ -59,7 +61,9 @@ class WebUsers(Protocol):
 class Peer:
     """The credentials that a client process had when it connected.
 
-    user: the user for whom the process acts, and whose permissions replace its own; None if it acts for itself.
+    user:    the user for whom the process acts, and whose permissions replace its own; None if it acts for itself.
+    address: the IP address from which that user has connected; "" if there is none.
+    login:   for a command of root's, the user behind sudo and their address, as the command reports them.
     """
 
     pid: int
@@ -67,6 +71,20 @@ class Peer:
     gid: int
     groups: frozenset[int] = field(default=frozenset())
     user: WebUser | None = None
+    address: str = ""
+    login: str = ""
+
+    @property
+    def account(self) -> str:
+        """The name in the record. Local users have numbers, because a lookup of their names could block."""
+        if self.user is not None:
+            return f"{self.user.name}@{'token' if self.user.is_token else 'pve'}"
+        return f"uid:{self.uid}" if self.uid else "root@pam"
+
+    @property
+    def origin(self) -> str:
+        """The text that follows the account in the record."""
+        return f" from {self.address}" if self.address else f" (login: {self.login})" if self.login else ""
 
 
 def peer_of(sock: socket.socket) -> Peer:
@@ -105,6 +123,20 @@ class Authority:
     def owner(self, peer: Peer) -> bool:
         """Return True for root, the daemon's user and administrators in the web interface."""
         return peer.uid in (0, self.uid) if peer.user is None else peer.user.role == "admin"
+
+    def is_trusted(self, peer: Peer) -> bool:
+        """Return True for a process of root or the daemon's user that acts for itself."""
+        return peer.user is None and peer.uid in (0, self.uid)
+
+    def with_origin(self, peer: Peer, origin: object) -> Peer:
+        """Return the peer with the address or login that it reports, if it is believed."""
+        is_own = peer.uid in (0, self.uid)
+        if not isinstance(origin, str) or not origin or not (is_own or peer.uid == self.web):
+            return peer
+        try:
+            return replace(peer, address=str(ipaddress.ip_address(origin.partition("%")[0])))
+        except ValueError:
+            return replace(peer, login=origin[:80]) if is_own else peer
 
     def may_change(self, peer: Peer) -> bool:
         """Return True if the peer may change the cluster and its files."""

@@ -20,6 +20,7 @@ from clusterd.control.operation import HandledOperation, Permission
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.connection import Connection, Node
 from clusterd.control.server.credentials import Authority, Peer, WebUsers
+from clusterd.control.server.recording import Recorder
 from clusterd.control.server.time_budget import READERS_REST, TimeBudget
 from transport.core import Log
 
@@ -77,6 +78,7 @@ class ControlServer:
     lab:        whether to allow lab operations.
     authority:  the permissions of local users.
     users:      the users for whom the web service can act; None if there are none.
+    record:     receives the requests and their outcomes.
     """
 
     def __init__(
@@ -90,6 +92,7 @@ class ControlServer:
         authority: Authority | None = None,
         limits: Limits | None = None,
         users: WebUsers | None = None,
+        record: Recorder | None = None,
     ) -> None:
         self.node = node
         self.operations = operations
@@ -99,6 +102,7 @@ class ControlServer:
         self.authority = authority or Authority()
         self.limits = limits or Limits()
         self.users = users
+        self.record = record
         self.stats = Stats()
         self.loop: asyncio.AbstractEventLoop
         self.readers_budget: TimeBudget

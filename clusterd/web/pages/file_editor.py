@@ -21,7 +21,6 @@ from clusterd.control.codes import CHANGE_TIMEOUT
 from clusterd.control.responses.status import Status
 from clusterd.reconfig.tree_requests import PATH as CONFIG_PATH
 from clusterd.web.file_text import data_of, ending_of, text_of
-from clusterd.web.pages.change import caller_of
 from clusterd.web.requests import MAX_REPEATED
 from clusterd.web.saving import Attempt, Draft, save
 from clusterd.web.tree_paths import describe_place, fs_command, normal_path, tree_path
@@ -50,7 +49,7 @@ class FileEditor:
             draft, problem = _draft_of(request, upload)
             if problem is None:
                 limit = CHANGE_TIMEOUT if draft.path == CONFIG_PATH else WRITE_TIMEOUT
-                attempt = await save(cluster, draft, await caller_of(request, cluster), timeout=limit)
+                attempt = await save(cluster, draft, timeout=limit)
             else:
                 attempt = Attempt(False, draft, problem)
         if attempt.saved:

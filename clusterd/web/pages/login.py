@@ -74,21 +74,21 @@ class LoginPage:
         ticket = request.cookies.get(COOKIE, "")
         try:
             if running := self._commands.running_in(ticket):
-                task = asyncio.create_task(self._end_after(running, ticket))
+                task = asyncio.create_task(self._end_after(running, ticket, address_of(request)))
                 self._ending.add(task)
                 task.add_done_callback(self._ending.discard)
             elif ticket:
-                await self._service.end_session(ticket)
+                await self._service.end_session(ticket, address_of(request))
         except ClientError as error:
             text = "this browser is logged out, but the session could not be ended and expires within two hours"
             response = await self._form(request, "", "/", Failed(f"{text}: {error.message}"))
         end_session(response)
         return response
 
-    async def _end_after(self, running: Collection[asyncio.Task[None]], ticket: str) -> None:
+    async def _end_after(self, running: Collection[asyncio.Task[None]], ticket: str, address: str) -> None:
         await asyncio.wait(running, timeout=LAST_SECONDS)
         with contextlib.suppress(ClientError):  # then it expires
-            await self._service.end_session(ticket)
+            await self._service.end_session(ticket, address)
 
     async def _form(
         self, request: Request, once: str, wanted: str, error: ClientError | None = None, user: str = ""

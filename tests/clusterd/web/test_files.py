@@ -168,8 +168,8 @@ def test_an_open_editor_receives_only_a_hint(node: ServedNode):
 def test_a_change_names_its_user(node: ServedNode):
     browser = Browser(node.path)
     submit(browser, *open_editor(browser, "docs/a"))
-    (entry,) = node.backend.entries
-    assert entry["user"] == "admin@pve" and entry["text"] == "docs/a was changed (by admin from 10.0.0.9)"
+    entry = node.backend.entries[-1]
+    assert entry["user"] == "admin@pve" and entry["text"] == "admin@pve from 10.0.0.9: changed docs/a"
 
 
 def test_a_new_file_ends_with_a_line_break(node: ServedNode):

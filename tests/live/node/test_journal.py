@@ -58,11 +58,11 @@ def test_a_link_that_fails_and_returns_is_two_lines_at_its_ends(three: Cluster) 
 
 
 def test_a_configuration_change_is_two_lines(three: Cluster) -> None:
-    """The change, with its author, and its confirmation."""
+    """The change and its confirmation. The node that was asked adds its entry of the record."""
     journal = journal_of(three)
     assert three.ctl(1, "set", "totem.token", "1100")[0] == 0
     lines = journal.wait("confirmed by all nodes", 0, 1, 2)
-    assert [len(one) for one in lines] == [2, 2, 2], lines
+    assert [len(one) for one in lines] == [3, 2, 2], lines
 
 
 def test_a_clean_stop_is_one_line(three: Cluster) -> None:

@@ -126,7 +126,7 @@ def test_only_an_existing_password_is_logged_as_removed(ctl: Ctl, node: ServedNo
     assert node.backend.entries == []
     assert ctl("password", "--password-file", "-", stdin=b"correct horse\n").status == 0
     assert ctl("password", "--remove").status == 0
-    assert [entry["text"].partition(" (by ")[0] for entry in node.backend.entries] == [
-        "the password for adding nodes was changed",
-        "the password for adding nodes was removed",
+    assert [entry["text"].rpartition(": ")[2] for entry in node.backend.entries] == [
+        "wrote the cluster's password",
+        "removed the cluster's password",
     ]

@@ -80,7 +80,6 @@ def test_restores_all_but_changed_files(present: Ctl, aside: Path) -> None:
         "other": "other",
         "same": "same",
     }
-    assert f"{ID}: 2 quarantined entries were restored (by " in present("log").out
     assert present("fs", "cat", "d/deep", "--json").json["data"] == "AP8="
     assert present("fs", "cat", "other").out == "theirs"
     assert present("fs", "cat", "corosync.conf").status == 7

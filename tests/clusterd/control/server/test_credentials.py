@@ -17,7 +17,6 @@ import pytest
 from cfs.tree.permissions import is_private
 from clusterd.client import Client, ClientError, Denied, Failed
 from clusterd.control.requests import Part
-from clusterd.control.server import connection
 from clusterd.control.server.credentials import Authority, Peer, Role, WebUser, peer_of
 from clusterd.handlers.operations import OPERATIONS
 from tests.clusterd.conftest import ServedNode
@@ -48,7 +47,7 @@ def test_a_connection_for_a_web_user_has_only_that_users_permissions(serve: Call
         admin.put("a", b"x")
         assert admin.connect().user == "admin"
     with Client(served.path, credential="t1") as viewer:
-        assert viewer.cat("a")["data"] == b"x" and viewer.log()["entries"] == []
+        assert viewer.cat("a")["data"] == b"x" and viewer.log()["entries"]
         with pytest.raises(Denied):
             viewer.put("a", b"y")
         with pytest.raises(Denied, match="anna may not change this cluster"):
@@ -68,24 +67,6 @@ def test_a_removed_user_is_refused_at_once(serve: Callable[..., ServedNode]):
             admin.status()
     with Client(served.path, credential="t2") as admin, pytest.raises(Denied, match="no longer valid"):
         admin.status()
-
-
-def test_the_change_that_ends_a_session_can_be_logged(
-    serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch
-):
-    """An administrator who changes their own password, for example. Later entries are refused."""
-    users = Users()
-    served = serve(users=users)
-    with Client(served.path, credential="t2") as admin, Client(served.path, credential="t1") as viewer:
-        admin.status()
-        viewer.status()
-        users.known.clear()
-        admin.write_log("the password was changed")
-        with pytest.raises(Denied):
-            viewer.write_log("anything")
-        monkeypatch.setattr(connection, "_LAST_ENTRY", -1.0)
-        with pytest.raises(Denied, match="no longer valid"):
-            admin.write_log("anything")
 
 
 def test_a_session_that_cannot_be_checked_yet_is_not_refused(
