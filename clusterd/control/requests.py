@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
@@ -15,10 +14,12 @@ from cfs.node_status.special_files import LINKS, SPECIAL_FILES
 from cfs.tree.chunked_bytes import ChunkedBytes
 from cfs.tree.leases import lease_name
 from cfs.tree.operations import MAX_PARTS, MAX_TIME
+from cfs.tree.paths import normalize
 from cfs.tree.permissions import may_contain_private
 from clusterd.config.values import is_address, parse_ip
 from clusterd.control.codes import CHANGE_TIMEOUT, CONFIRM_TIMEOUT, KEPT_EVENTS, MAX_GROUP_NAME, MAX_MESSAGES
 from clusterd.control.log_kinds import KINDS, LogKind
+from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease, is_reserved_value
 from transport.groups import MAX_MESSAGE
 from transport.ids import MAX_LINKS, MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
 from transport.probe.prober import MAX_SECONDS as MAX_PROBED
@@ -34,17 +35,6 @@ MAX_CUTS = 32 * 31 * MAX_LINKS  # a lab has at most 32 nodes
 MAX_ENTRIES = 1000
 MAX_FOLLOWED = 200
 MAX_TIMESTAMP = 1e11  # seconds; the year 5138
-_UNUSUAL = re.compile(r"(^|/)(\.|/|$)|\0").search
-
-
-def normalize(path: str) -> str:
-    """Remove leading, trailing and repeated slashes from a path. Raises ValueError for `.`, `..` and NUL."""
-    if not _UNUSUAL(path):
-        return path
-    parts = [part for part in path.split("/") if part]
-    if any(part in (".", "..") or "\0" in part for part in parts):
-        raise ValueError("`.`, `..` and NUL are not allowed in a path")
-    return "/".join(parts)
 
 
 def _not_root(path: str) -> str:
@@ -97,6 +87,14 @@ class Request(BaseModel):
     def read(self) -> tuple[str, ...]:
         """Return the files whose content the client requests."""
         return ()
+
+    def changed(self) -> tuple[str, ...]:
+        """Return the entries that this request changes, each with everything below it."""
+        return ()
+
+    def reserved_name(self) -> str:
+        """Return the reserved lock, process group or status value that this request uses, or ""."""
+        return ""
 
     def patience(self) -> float | None:
         """Return the number of seconds after which the server aborts the request; None if it never does."""
@@ -317,6 +315,9 @@ class FileChange(PathRequest, Change):
     timeout: Seconds = 10.0
     operation_id: OperationId
 
+    def changed(self) -> tuple[str, ...]:
+        return (self.path,)
+
 
 class Put(FileChange):
     path: NewPath
@@ -350,6 +351,9 @@ class Move(FileChange):
 
     def touched(self) -> tuple[str, ...]:
         return (*with_private_paths(self.path), *with_private_paths(self.to))
+
+    def changed(self) -> tuple[str, ...]:
+        return self.path, self.to
 
 
 class Part(PathRequest):
@@ -408,6 +412,9 @@ class Transaction(Change):
     def touched(self) -> tuple[str, ...]:
         named = (path for path in self.conditions if not lease_name(path))  # a lease's token reveals nothing
         return (*named, *(path for part in self.parts for path in part.touched()))
+
+    def changed(self) -> tuple[str, ...]:
+        return tuple(path for part in self.parts for path in (part.path, part.to) if path is not None)
 
 
 class FollowTree(Request):
@@ -500,36 +507,43 @@ class OutcomeOf(Request):
 class JoinGroup(Request):
     group: GroupName
 
+    def reserved_name(self) -> str:
+        return f"the process group {self.group!r}" if is_reserved_group(self.group) else ""
 
-class SendToGroup(Change):
+
+class SendToGroup(JoinGroup, Change):
     """A request to send messages to a group.
 
     The server does not apply `timeout`, because only the handler knows how many messages have been sent.
     """
 
     timeout: Seconds = 10.0
-    group: GroupName
     messages: list[Annotated[bytes, Field(max_length=MAX_MESSAGE)]] = Field(max_length=MAX_MESSAGES)
 
     def patience(self) -> None:
         return None
 
 
-class Lease(Request):
+class LeaseRequest(Request):
+    name: str
+
+    def reserved_name(self) -> str:
+        return f"the lock {self.name[:255]!r}" if is_reserved_lease(self.name) else ""
+
+
+class Lease(LeaseRequest):
     """A request to hold a lease.
 
     text: the purpose of the lease.
     wait: whether to wait while another client holds the lease. Otherwise, the request is refused.
     """
 
-    name: str
     text: str = Field(default="", max_length=1000)
     wait: bool = True
 
 
-class ReleaseLease(Change):
+class ReleaseLease(LeaseRequest, Change):
     timeout: Seconds = 10.0
-    name: str
     operation_id: OperationId
 
 
@@ -539,6 +553,9 @@ class SetValue(Change):
     timeout: Seconds = 10.0
     key: str
     data: bytes
+
+    def reserved_name(self) -> str:
+        return f"the status value {self.key[:255]!r}" if is_reserved_value(self.key) else ""
 
 
 class GetValue(Request):

@@ -73,7 +73,7 @@ from clusterd.handlers.operations import OPERATIONS
 from clusterd.handlers.record import Record
 from clusterd.handlers.running_version import RunningVersion
 from clusterd.handlers.status import NodeViews
-from clusterd.host import interfaces, network_card
+from clusterd.host import interfaces, network_card, proxmox
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
 from clusterd.host.systemd import Notifier
@@ -148,7 +148,7 @@ class Daemon:
         self.local = options.local is not None
         self.config_name = str(options.config)
         self._files = files
-        self._authority = read_authority(files.config.gids, log)
+        self._authority = read_authority(files.config.gids, proxmox.GROUP if proxmox.is_installed() else None, log)
         self.group = self._authority.group
         self._log = log
         self._notify = notifier
@@ -239,6 +239,7 @@ class Daemon:
         }
         """Handlers of the events of each message and write. These events do not concern `programs`."""
         self.programs = CompatServices(node, self.backend, self._log)
+        self.programs.authority = self._authority
         self.programs.change_votes = partial(change_votes, options.socket)
         self.backend.list_programs = self.programs.describe
         self._event_log = EventLog(

@@ -60,8 +60,8 @@ def arguments() -> argparse.ArgumentParser:
     add(
         "--group",
         metavar="NAME",
-        help="group that may read non-private files (default: www-data on a host with Proxmox VE, otherwise the one "
-        "that uidgid.gid in corosync.conf names, or root)",
+        help="group that may read non-private files, including the keys of nodes (default: www-data on a host with "
+        "Proxmox VE; otherwise the group in uidgid.gid of corosync.conf reads them, except for the keys)",
     )
     add_level_option(parser)
     add("--version", action="version", version=f"clusterd-mount {__version__}")

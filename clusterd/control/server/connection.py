@@ -40,6 +40,7 @@ _FEW_ITEMS = 1024  # likewise; each invalid item costs time
 _AROUND_DATA = 64 * 1024  # bytes of a request in addition to the content of a file
 _MAX_ITEMS = 16_384
 _MAX_ID = 1 << 53
+_NOT_FORWARDED = ("only the web service may pass on a session or API token", "send it to the HTTP API")
 _LOGGED_OUT = ("this session or API token is not valid, or no longer valid", "log in again")
 
 
@@ -330,6 +331,8 @@ class Connection(asyncio.Protocol):
 
     def _act_for(self, credential: object) -> dict[str, Any] | None:
         """Take on the permissions of the user with this ticket or token. Return an error if it is not valid."""
+        if not self._server.authority.may_forward(self.peer):  # other users could guess without a limit or a record
+            return errors.make("DENIED", *_NOT_FORWARDED, self._node.node_id)
         if self._server.users is not None and isinstance(credential, str):
             self._session = Session(self._server.users, credential)
             self._watch_session()
@@ -431,12 +434,12 @@ class Connection(asyncio.Protocol):
             request = operation.request.model_validate(arguments)
             if record is not None and (on_answer := record.on_request(self.caller, operation, request)):
                 self._recorded[ident] = on_answer
-            if denied := self._denied_path(request):
-                self._refuse(ident, "DENIED", denied, "")
+            if denial := self._server.authority.refusal(self.caller, request):
+                self._refuse(ident, "DENIED", *denial)
             elif operation.stream:
                 self._subscribe(ident, operation, request)
             else:
-                if self._session is not None and name in ENDING_SESSIONS and self._is_service():
+                if self._session is not None and name in ENDING_SESSIONS:
                     self._session.before_change()
                 self._requests.add(ident, name, operation.run(self._node, request, self, ident), request)
         except ValidationError as error:
@@ -445,23 +448,6 @@ class Connection(asyncio.Protocol):
             self.send({"id": ident, "error": errors.describe(error, self._node.node_id)})
         except Exception:
             self._requests.answer_bug(ident, name, request)
-
-    def _is_service(self) -> bool:
-        """Return True if the process is the web service or one of its commands, whose requests no user chooses."""
-        return self._server.authority.owner(self.peer) or self.peer.uid == self._server.authority.web
-
-    def _denied_path(self, request: Request) -> str:
-        """Return the reason for refusing a request that names a path to which the caller has no access, or ""."""
-        authority = self._server.authority
-        if authority.owner(self.caller):
-            return ""
-        for path in request.touched():
-            if not authority.may_touch(self.caller, path):
-                return f"{path or '/'}: only root and the daemon's user have access"
-        for path in request.read():
-            if not authority.may_read(self.caller, path):
-                return f"{path or '/'}: only root, the daemon's user and members of its group may read files"
-        return ""
 
     def _subscribe(self, ident: int, operation: HandledOperation, request: Request) -> None:
         if len(self._subscriptions) >= self._limits.subscriptions:

@@ -11,10 +11,10 @@ from pydantic import ValidationError
 from cfs import errors as cfs
 from cfs.tree.operations import Code, Flag, Kind, Operation, Result
 from cfs.tree.outcome_errors import outcome_error
+from cfs.tree.paths import normalize
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.control.errors import CODES, ConfigRefused, describe
 from clusterd.control.operations import OPERATIONS as DECLARED
-from clusterd.control.requests import normalize
 from clusterd.handlers.operations import OPERATIONS
 from tests.clusterd.fake import FakeBackend, FakeClient
 from transport import errors

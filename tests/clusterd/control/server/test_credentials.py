@@ -17,7 +17,7 @@ import pytest
 from cfs.tree.permissions import is_private
 from clusterd.client import Client, ClientError, Denied, Failed
 from clusterd.control.requests import Part
-from clusterd.control.server.credentials import Authority, Peer, Role, WebUser, peer_of
+from clusterd.control.server.credentials import Authority, Peer, WebUser, peer_of
 from clusterd.handlers.operations import OPERATIONS
 from tests.clusterd.conftest import ServedNode
 from transport.errors import Refused
@@ -147,28 +147,6 @@ def test_only_root_and_the_daemons_user_can_access_private_paths(path: str, hidd
     assert authority.may_touch(Peer(1, 500, 500), path)
 
 
-@pytest.mark.parametrize(
-    "peer, path, may",
-    [
-        (Peer(1, 0, 0), "priv/a", True),
-        (Peer(1, 1000, GROUP), "a", True),
-        (Peer(1, 1000, GROUP), "priv/a", False),
-        (Peer(1, 1000, 1000), "a", False),
-    ],
-)
-def test_files_can_be_read_by_users_who_may_change_them(peer: Peer, path: str, may: bool):
-    """Other users see only the names of files, as with pmxcfs."""
-    assert Authority(uid=500, group=GROUP).may_read(peer, path) is may
-
-
-@pytest.mark.parametrize("role, may", [("viewer", False), ("admin", True)])
-def test_viewers_in_the_web_interface_cannot_read_the_keys_of_nodes(role: Role, may: bool):
-    """They are outside of private directories, because programs of the group use them."""
-    authority, peer, path = Authority(uid=500), Peer(1, 33, 33, user=WebUser("anna", role)), "nodes/n1/pve-ssl.key"
-    assert authority.may_read(peer, path) is may and authority.may_touch(peer, path) is may
-    assert authority.may_read(peer, "nodes/n1/pve-ssl.pem")
-
-
 AS_ANOTHER_USER = """
 import json, os, sys
 sys.path.insert(0, sys.argv[2])
@@ -271,7 +249,7 @@ def test_a_member_of_the_group_can_write_except_in_priv(serve: Callable[..., Ser
     assert answer["may"] == ["read", "write"]
     assert answer["read"] == "done"
     assert (answer["write"], answer["private"], answer["private_write"]) == ("done", "DENIED", "DENIED")
-    assert answer["private_below"] == ["DENIED", "DENIED", "done"]
+    assert answer["private_below"] == ["DENIED", "DENIED", "DENIED"]
     assert answer["past"] == ["DENIED", "DENIED", "done"]
     assert answer["raw_write"] == "done"
     assert answer["told"] == ["done"] * 8
