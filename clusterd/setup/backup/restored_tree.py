@@ -14,7 +14,7 @@ from cfs.tree.digest import make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
 from cfs.tree.guests import parse_guest_path
 from cfs.tree.tree import Tree
-from clusterd.admission import rate_limit, tokens
+from clusterd.admission import rate_limit, tokens, web_users
 from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Failed
 from clusterd.config import held_guests
@@ -39,6 +39,7 @@ def is_key(path: str) -> bool:
         certificate_paths.AUTHORITY,
         certificate_paths.AUTHORITY_KEY,
         credentials.PATH,
+        web_users.SALT,
         *_PROXMOX_TICKET_KEYS,
     )
 

@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from clusterd.admission.web_users import ApiToken
+from clusterd.admission.web_users import SALT, ApiToken
 from clusterd.client import Client, Failed
 from clusterd.host import disk_probe
 from clusterd.setup import certificates, discovery
@@ -46,7 +46,7 @@ class Cluster:
         for path in ("priv/web/tokens", "priv/web/users", "priv/join-token"):
             client.mkdir(path, parents=True)
         unused = {"priv/qdevice.pem": credentials().encode(), "priv/join-token/1": b"", "priv/authkey.key": b"k"}
-        for path, data in {**REVOKED, **unused, "a": b"1"}.items():
+        for path, data in {**REVOKED, **unused, SALT: b"s", "a": b"1"}.items():
             self.revision = client.put(path, data)["revision"]
         self.signer = ctl("backup", str(self.file), "--key", PUBLIC, "--json").json["signer"]
         for path in (*REVOKED, "a"):
