@@ -101,10 +101,10 @@ class Login:
         return WebUser(ticket.user, role)
 
     def _was_rewritten(self, ticket: Ticket, now: float) -> bool:
-        """Return True if the user's file is newer than the session: the user was removed, and the file put back."""
+        """Return True if the user's file is newer than the ticket: the user was removed, and the file put back."""
         entry = self._cluster.state.get(web_users.user_path(ticket.user))
         written = 0.0 if entry is None else entry.mtime / 1e9
-        return written <= now and ticket.began_before(written)  # a wrong clock must not lock the user out
+        return written <= now and ticket.was_issued_before(written)  # a wrong clock must not lock the user out
 
     def extend(self, credential: str) -> str:
         """Return a ticket that stays valid for FINISH_WITHIN if the keys change; "" for anything but a valid ticket.

@@ -60,9 +60,9 @@ class Ticket(NamedTuple):
         digest = hashlib.sha256(self.signature.encode("utf-8", "surrogateescape")).hexdigest()
         return self.session or f"{max(0, self.issued):x}-{digest[:16]}"
 
-    def began_before(self, then: float) -> bool:
-        """Return True if the session began before this Unix time, even if the clocks of the nodes differ."""
-        return start_of(self.session_name) < then - _EARLY
+    def was_issued_before(self, then: float) -> bool:
+        """Return True if the ticket was issued before this Unix time, even if the clocks of the nodes differ."""
+        return self.issued < then - _EARLY
 
     def is_valid(self, key: bytes, file: bytes, now: float) -> bool:
         """Return True if the ticket was signed with this key, for this user file, and is still valid."""

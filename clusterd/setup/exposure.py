@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from clusterd.admission import password, tokens, web_users
+from clusterd.admission import password, tokens, totp, web_users
 from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Client, ClientError, NotFound
 from clusterd.config.draft import ConfigDraft
@@ -57,12 +57,15 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
     users, api_tokens = (_names_in(private, folder) for folder in (web_users.USERS, web_users.TOKENS))
     if password.PATH in private:
         yield Exposure("password", "the cluster's password", (), "clusterctl password")
+    accounts = [web_users.ADMIN, *users]
+    factors = tuple(name for name in accounts if totp.read_factor(_read(client, web_users.user_path(name)).encode()))
     lines = [line.split() for line in _read(client, AUTHORIZED_KEYS).splitlines() if not line.startswith("#")]
     ssh = tuple(words[-1][-40:] for words in lines if words and words[-1] != f"root@{node}")
     own = tuple(path.split("/")[1] for path in _list_files(client, "nodes") if path.endswith(f"/{_OWN_KEY}"))
     other = tuple(path for path in private if not any(f"{path}/".startswith(f"{one}/") for one in _COVERED))
     yield from _present(
         Exposure("users", "users and their passwords", users, "clusterctl user list"),
+        Exposure("second_factors", "secrets of second factors", factors, "clusterctl user reset-totp NAME"),
         Exposure("api_tokens", "API tokens", api_tokens, "clusterctl api-token list"),
         Exposure("ssh_keys", "SSH keys of root", ssh, f"clusterctl fs cat {AUTHORIZED_KEYS}"),
         Exposure("own_certificates", "keys of your own certificates", own, "clusterctl fs tree nodes"),

@@ -108,6 +108,14 @@ async def test_a_users_file_that_is_put_back_revives_no_session(world: LoginWorl
     assert (world.login.identify(ticket) is not None) is valid
 
 
+async def test_a_session_can_continue_with_a_ticket_for_its_users_new_file(world: LoginWorld):
+    """It does so after its user has enabled a second factor."""
+    await world.put(password.PATH, b"")
+    await world.cluster.change({}, [Part(op="put", path=password.PATH, data=b"file", mtime=int(NOW + 500) * 10**9)])
+    world.now = 500
+    assert world.login.identify(forge(world, f"{int(NOW):x}-{0:016x}", b"file")) is not None
+
+
 async def test_an_extended_ticket_outlasts_the_keys_for_a_short_time(world: LoginWorld):
     extended = world.login.extend(await log_in(world))
     for change in (remove_node, replace_salt, rotate_key):

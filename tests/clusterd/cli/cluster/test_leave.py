@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.admission import totp
 from clusterd.client import Client, Failed
 from clusterd.control.errors import ConfigRefused
 from clusterd.host import disk_probe
@@ -177,7 +178,7 @@ def test_what_the_node_could_have_planted_is_listed(ctl: Ctl, without_n3: Served
     without_n3.backend.config += "uidgid {\n  gid: 4711\n}\n"
     files = {
         "priv/join-password": b"{}",
-        "priv/web/users/eve": b"{}",
+        "priv/web/users/eve": totp.with_factor(b"{}", totp.new_factor()),
         "priv/web/tokens/backdoor": b"{}",
         "priv/authorized_keys": b"ssh-rsa AAAA root@n3\nssh-rsa BBBB eve\x1b[2J\n",
         "priv/storage/nas.pw": b"x",
@@ -192,6 +193,7 @@ def test_what_the_node_could_have_planted_is_listed(ctl: Ctl, without_n3: Served
     assert {one["code"]: one["names"] for one in review} == {
         "password": [],
         "users": ["eve"],
+        "second_factors": ["eve"],
         "api_tokens": ["backdoor"],
         "ssh_keys": ["eve\x1b[2J"],
         "own_certificates": ["n1"],
