@@ -62,6 +62,7 @@ GROUPS = {
     "compat": "Run programs for corosync and pmxcfs",
     "user": "Manage the users of the web interface",
     "api-token": "Manage access to the HTTP API",
+    "certificate": "Use your own certificates for HTTPS",
     **{word: group.title for word, group in _ADDED.items()},
     "lab": "Run a test cluster of real daemons on this host, without root",
 }
@@ -69,7 +70,7 @@ GROUPS = {
 TOPICS = {
     "look": status.COMMANDS,
     "check": (*network.COMMANDS, *diagnose.COMMANDS),
-    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS),
+    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS, *web.CERTIFICATES),
     "change": (*config.COMMANDS, *qdevice.COMMANDS),
     "files": files.COMMANDS,
     "services": (*shared.COMMANDS, *web.COMMANDS, *(one for group in _ADDED.values() for one in group.commands)),

@@ -324,6 +324,7 @@ class Daemon:
             config=lambda: node.active_config.config,
             abandon_join=self._abandon_join,
             exists=self.backend.may_change,
+            own_certificate=self.backend.read_own_certificate,
             values={
                 interfaces.ADDRESSES: encode_addresses,
                 network_card.SPEEDS: network_card.encode_speeds,

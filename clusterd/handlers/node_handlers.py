@@ -29,7 +29,13 @@ from clusterd.control.responses.status import (
     Quorum,
 )
 from clusterd.control.server.subscriptions import Cancel
-from clusterd.handlers.certificate_paths import AUTHORITY, certificate_path, key_path
+from clusterd.handlers.certificate_paths import (
+    AUTHORITY,
+    certificate_path,
+    key_path,
+    own_certificate_path,
+    own_key_path,
+)
 from clusterd.handlers.cluster import Administration
 from clusterd.handlers.context import DaemonServices, HandlerContext
 from clusterd.handlers.files import LocalFiles
@@ -43,6 +49,7 @@ from clusterd.handlers.record import Record
 from clusterd.handlers.status import NodeViews
 from clusterd.handlers.store_waits import Reopening
 from clusterd.handlers.tree_history import TreeHistory
+from clusterd.host import own_certificate
 from clusterd.node.node import Node
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded
@@ -277,11 +284,23 @@ class NodeHandlers:
         self._context.require_readable()
         state = self._node.replica.state
         authority = state.get(AUTHORITY)
-        return {
+        found: WebIdentity = {
             "certificate": bytes(state.cat(certificate_path(self.node_name))).decode("utf-8", "replace"),
             "key": bytes(state.cat(key_path(self.node_name))).decode("utf-8", "replace"),
             "authority": None if authority is None else bytes(authority.data).decode("utf-8", "replace"),
         }
+        if own := self.read_own_certificate():
+            found["own_certificate"], found["own_key"] = (one.decode("latin-1") for one in own)
+        return found
+
+    def read_own_certificate(self) -> tuple[bytes, bytes] | None:
+        """Return this node's own certificate and its key, or None if it has none. A missing key is empty."""
+        state, name = self._node.replica.state, self.node_name
+        chain, key = state.get(own_certificate_path(name)), state.get(own_key_path(name))
+        if chain is None:
+            return None
+        end = own_certificate.MAX_BYTES + 1  # enough to notice a file that is too large
+        return bytes(chain.data[:end]), b"" if key is None else bytes(key.data[:end])
 
     # -- the lab ---------------------------------------------------------------------------------------------
 

@@ -68,7 +68,7 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
         Exposure("second_factors", "secrets of second factors", factors, "clusterctl user reset-totp NAME"),
         Exposure("api_tokens", "API tokens", api_tokens, "clusterctl api-token list"),
         Exposure("ssh_keys", "SSH keys of root", ssh, f"clusterctl fs cat {AUTHORIZED_KEYS}"),
-        Exposure("own_certificates", "keys of your own certificates", own, "clusterctl fs tree nodes"),
+        Exposure("own_certificates", "keys of your own certificates", own, "clusterctl certificate show"),
         Exposure("private_files", "other private files", other, "clusterctl fs tree priv"),
     )
     if DEVICE_KEY in private and "Node: " not in _read(client, DEVICE_KEY):

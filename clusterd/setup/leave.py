@@ -37,7 +37,7 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
-from clusterd.setup import audit, certificate_renewal, create, quorum_device, ssh_keys
+from clusterd.setup import audit, certificate_renewal, create, own_certificate, quorum_device, ssh_keys
 from clusterd.setup.config_edit import (
     change_config,
     change_votes,
@@ -272,6 +272,7 @@ def leave_cluster(place: NodePaths, alone: bool, report: ReportStep) -> str:
     with Client(place.socket, name="clusterctl") as client:
         create.wait_until_writable(client, create.WRITABLE_TIMEOUT)
         _forget_secrets(client)
+        own_certificate.remove_others(client, name)
         service.wait_for_companions(place)
         certificate_renewal.renew_certificates(client, replace=True)
         ssh_keys.forget_removed_nodes(client)

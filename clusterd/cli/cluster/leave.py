@@ -17,12 +17,15 @@ if TYPE_CHECKING:
 
 
 def delnode(context: CommandContext) -> int:
+    from clusterd.setup import authority_clients
     from clusterd.setup import leave as leaving
     from clusterd.setup.exposure import find_exposures
 
     steps = Steps(context)
 
     def confirmed(node: Node) -> bool:
+        for sentence in authority_clients.find_affected(client, node["name"]):
+            steps.warn(sentence)
         if context["dry-run"]:
             return False
         confirm(f"Remove {node['name']} (id {node['id']}) from the cluster? (yes/no)", context["yes"])
@@ -51,6 +54,7 @@ def delnode(context: CommandContext) -> int:
         "review": [one._asdict() for one in review],
         "changed": [f"{name} was removed from the cluster"],
         "steps": steps.done,
+        "warnings": steps.warnings,
     }
     would = f"{name} (id {node['id']}) would be removed"
     text = would if context["dry-run"] else _next_steps(name, left, files)
@@ -92,6 +96,7 @@ def _already_removed(context: CommandContext, client: Client) -> int:
         "review": [],
         "changed": [],
         "steps": [],
+        "warnings": [],
     }
     names = ", ".join(node["name"] for node in status["nodes"])
     text = f"{wanted} is not in cluster {status['cluster']['name']}: already removed, or never added"

@@ -99,11 +99,14 @@ class WebIdentity(TypedDict):
     """The web service's certificate and key, as PEM texts.
 
     authority: the certificate of the cluster's certificate authority; None if the cluster has none.
+    own_certificate, own_key: the node's own certificate, unchecked. Absent if there is none; a missing key is "".
     """
 
     certificate: str
     key: str
     authority: str | None
+    own_certificate: NotRequired[str]
+    own_key: NotRequired[str]
 
 
 class LoggedIn(TypedDict):

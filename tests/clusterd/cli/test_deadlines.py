@@ -53,7 +53,7 @@ OTHERS = """
     pvecm status; pvecm nodes; pvecm expected 2;
     pvecm delnode n3; pvecm qdevice remove; pvecm qdevice setup 127.0.0.1; qm list; qm config 100; qm create 100;
     qm destroy 100; qm migrate 100 n2; qm reset 100; qm shutdown 100; qm start 100; qm status 100; qm stop 100;
-    qm terminal 100"""
+    certificate set pair; certificate show; certificate remove; qm terminal 100"""
 LINES = [[line.strip() for line in lines.split(";")] for lines in (FAST, OTHERS)]
 ON_THE_HOST = "create add updatecerts leave import restore install uninstall start stop restart web doctor lab qnetd"
 """Commands that would change or examine this machine. They use the same clients, and `run_command`."""
@@ -81,6 +81,7 @@ def test_a_command_ends_whenever_the_daemon_falls_silent(
     monkeypatch.setenv("EDITOR", "sed -i s/old/new/")
     monkeypatch.delenv("VISUAL", raising=False)
     Path("in").write_text("correct horse battery staple\n")
+    Path("pair").write_bytes(PAIRS["member"].certificate + PAIRS["member"].key)
     Path("parts").write_text("mkdir d\n")
     if words[0] == "pvecm":
         monkeypatch.setattr(os, "geteuid", lambda: 0)

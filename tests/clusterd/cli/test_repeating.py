@@ -13,6 +13,7 @@ from clusterd.cli.grammar import COMMANDS
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG
+from tests.clusterd.web.test_tls import OWN
 
 HOST = {
     "create": "create prod",
@@ -43,6 +44,8 @@ CLUSTER = {
     "user add": "user add anna --password-file {password}",
     "user remove": "user remove anna",
     "api-token remove": "api-token remove grafana",
+    "certificate set": "certificate set {certificate}",
+    "certificate remove": "certificate remove",
 }
 """Commands that set a state of the cluster."""
 ACTIONS = {
@@ -68,7 +71,7 @@ ACTIONS = {
 QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
-    *("user list", "api-token list", "compat status"),
+    *("user list", "api-token list", "compat status", "certificate show"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""
@@ -99,7 +102,8 @@ def test_every_command_is_listed() -> None:
 def test_a_repeated_command_changes_nothing(ctl: Ctl, node: ServedNode, line: str, tmp_path: Path) -> None:
     """The second run exits 0, says so, and neither changes the configuration nor writes to the cluster log."""
     (tmp_path / "password").write_text("correct horse battery")
-    words = line.format(password=tmp_path / "password").split()
+    (tmp_path / "certificate").write_bytes(OWN.certificate + OWN.key)
+    words = line.format(password=tmp_path / "password", certificate=tmp_path / "certificate").split()
     node.backend.members = [1, 2] if "delnode" in words else [1, 2, 3]
     assert ctl(*words).status == 0
     config, tree, entries = node.backend.config, dict(node.backend.tree), list(node.backend.entries)
