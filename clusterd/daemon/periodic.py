@@ -27,8 +27,8 @@ from clusterd.handlers.certificate_paths import AUTHORITY
 from clusterd.handlers.own_certificate_check import OwnCertificateCheck
 from clusterd.handlers.problems import backup_problem, certificate_problem, disk_problem
 from clusterd.host import daily_backup, kernel
+from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
-from clusterd.host.realtime import start_children_normally
 from clusterd.setup.processes.program import module_command, module_environment
 from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from transport.core import Log
@@ -202,11 +202,10 @@ class PeriodicTasks:
 
 def _start(command: list[str]) -> subprocess.Popen[bytes]:
     """Start a process. Called on a separate thread, because forking a large process takes time."""
-    start_children_normally()
-    return subprocess.Popen(
+    return start_child(
         command,
         env=module_environment(),
-        stdin=subprocess.DEVNULL,
+        trusted=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     )

@@ -222,7 +222,7 @@ exit 3
 
 @pytest.mark.system
 @pytest.mark.needs("ping")
-def test_heuristics_can_ping_and_have_no_other_rights_of_the_daemon(package: Path, tmp_path: Path) -> None:
+def test_heuristics_can_ping_and_have_no_rights_of_the_daemon(package: Path, tmp_path: Path) -> None:
     """A command's error output is in the journal."""
     with hosts(tmp_path, ["hp1", "pi"]) as (first, pi):
         provide_program(first, package)
@@ -242,7 +242,7 @@ def test_heuristics_can_ping_and_have_no_other_rights_of_the_daemon(package: Pat
             journal = "journalctl", "--unit=clusterd", "--output=cat", "--grep=heuristics: "
             wait_until(lambda: one.run(*journal, check=False).stdout)
             assert one.run(*journal).stdout.splitlines()[-1] == (
-                "device: heuristics: a exited with status 3: rights: CapPrm: 0000000000002000 policy 0 limit 0 oom 500"
+                "device: heuristics: a exited with status 3: rights: CapPrm: 0000000000000000 policy 0 limit 0 oom 500"
             )
 
 
