@@ -82,15 +82,17 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
             raise Conflict(f"guest {vmid} is paused")
         if is_stopped:
             await _track_unchanged(host, instance, vmid, local, target["id"])
-        offer = Offer(guest, route, address, await read_sizes(instance, local), os.urandom(channels.KEY_BYTES))
+        sizes, key = await read_sizes(instance, local), os.urandom(channels.KEY_BYTES)
         changes = await changed_blocks.read_changes(instance, local, target["id"])
         known = {generation: sum(counts.values()) for generation, counts in changes.items()}
-        async with host.exchange.call(target, "receive-copy", offer=asdict(offer), generations=known) as call:
-            sender = Sender(instance, activity, call, address, route.limit)
-            try:
-                generation, size = await _send(host, sender, offer, local, target["id"])
-            finally:
-                await sender.close()
+        with channels.reserve(address, len(local)) as reserved:
+            offer = Offer(guest, route, address, sizes, key, ports=channels.ports_of(reserved))
+            async with host.exchange.call(target, "receive-copy", offer=asdict(offer), generations=known) as call:
+                sender = Sender(instance, activity, call, reserved, route.limit)
+                try:
+                    generation, size = await _send(host, sender, offer, local, target["id"])
+                finally:
+                    await sender.close()
         await changed_blocks.stop_tracking(instance, target["id"], keep=generation)
     if is_stopped:
         await asyncio.to_thread(_record_unchanged, host, vmid, local, target["id"], generation)
@@ -247,7 +249,7 @@ async def _receive(
     instance = await host.launcher.launch_disks(activity.vmid, images)
     try:
         await channels.install_key(instance, offer.key, "server")
-        await source.send("ready", disks=await export_disks(instance, images, ready["address"]), **ready)
+        await source.send("ready", disks=await export_disks(instance, images, ready["address"], offer), **ready)
         complete = await activity.wait_for(source, "complete")
         return str(complete["generation"]), int(time.time() - complete["age"])
     finally:
