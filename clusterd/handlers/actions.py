@@ -1,11 +1,12 @@
 """Decides which requests belong in the record, and puts them into words.
 
 Every operation that needs more than the right to read is recorded, unless UNRECORDED names it. One without a wording
-here appears under its name. Only names and paths are taken from a request, never contents, which may be secret.
+here appears under its name. Only names, paths and roles are taken from a request; its data may be secret.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -52,6 +53,7 @@ _FIXED: dict[str, tuple[Topic, str]] = {
     "web_link": ("change", "create a login link for admin"),
 }
 _PAST = {"read": "read", "set": "set", "write": "wrote", "take": "took", "log": "logged", "send": "sent"}
+_MAX_USER_FILE = 4096  # bytes
 _MAX_LIST = 250  # characters of a list of changes in one entry
 
 Answer = Mapping[str, Any] | None
@@ -175,7 +177,7 @@ def _file_changes(request: ask.FileChange | ask.Transaction, remote: bool) -> It
             if remote and not any(f"{folder}/".startswith(f"{part.path}/") for folder in _NAMED):
                 yield Action("file", f"{verb} {part.path}")
         elif is_administrative(part.path) or (to is not None and is_administrative(to)):
-            yield Action("change", f"{verb} {_name(part.path)}{'' if to is None else f' to {_name(to)}'}")
+            yield Action("change", f"{verb} {_name(part.path)}{_rights(part) if to is None else f' to {_name(to)}'}")
         elif remote:
             yield Action("file", f"{verb} {_short(part.path)}{'' if to is None else f' to {_short(to)}'}")
 
@@ -194,6 +196,20 @@ def _name(path: str) -> str:
     if folder in _NAMED:
         return _NAMED[folder].format(_short(name))
     return "the cluster's password" if path == PASSWORD else _short(path)
+
+
+def _rights(part: ask.PathRequest) -> str:
+    """Return the role and the second factor in the new file of a user or token, in parentheses, or ""."""
+    data = getattr(part, "data", b"")
+    if part.path != PASSWORD and part.path.rpartition("/")[0] not in (USERS, TOKENS):
+        return ""
+    try:
+        fields = json.loads(bytes(data)) if len(data) <= _MAX_USER_FILE else {}
+        facts = [f"role {role}" for role in ("admin", "viewer") if fields.get("role") == role]
+        facts += [f"{'with' if 'totp' in fields else 'no'} second factor"] * ("kdf" in fields)
+    except (ValueError, AttributeError, RecursionError):
+        return ""
+    return f" ({', '.join(facts)})" if facts else ""
 
 
 def _short(path: str) -> str:

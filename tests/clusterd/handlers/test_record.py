@@ -107,6 +107,13 @@ PARTS = [{"op": "put", "path": "a"}, {"op": "mv", "path": "a", "to": "priv/web/u
     "caller, name, arguments, answer, expected",
     [
         (ANNA, "fs_cas", {"path": "/priv//web/tokens/x"}, DONE, BY_ANNA + "added the API token x"),
+        (
+            ROOT,
+            "fs_put",
+            {"path": "priv/web/users/x", "data": b'{"role": "admin", "kdf": "scrypt", "hash": "secret"}'},
+            DONE,
+            "root@pam: wrote the user x (role admin, no second factor)",
+        ),
         (TOKEN, "key_rotate", {}, DONE, "anna@token from 192.0.2.7: replaced the cluster key"),
         (ANNA, "key_rotate", {"dry_run": True}, DONE, None),
         (ANNA, "key_rotate", {}, {}, BY_ANNA + "tried, with an unknown outcome, to replace the cluster key"),
