@@ -133,6 +133,7 @@ class Admission:
         self._passwords = passwords
         self._password = JoinPassword(passwords, clock)
         self._since: dict[tuple[str, str], float] = {}  # (name, ticket) of a joining host -> when it was first seen
+        self._left: set[NodeId] = set()  # the nodes whose departure this one has logged
         self._changing = asyncio.Lock()  # a host cannot cancel its join while it is being admitted
         self._voters = self._find_voters()
         self._revoked_until = 0  # tokens up to this revision were known to a node that has been removed
@@ -244,7 +245,7 @@ class Admission:
             await self._remove_record(host.name)
             raise
         how = "with the cluster's password" if token is None else "with a one-time token"
-        cluster.write_log(f"{host.name} (id {node}) added from {address} {how}{f' by {by}' if by else ''}")
+        cluster.write_log(f"{host.name} (id {node}) added from {address} {how}{_reported(by)}")
         self._log.info(f"admission: {host.name} admitted as node {node} from {address}")
         return {
             "nodeid": node,
@@ -313,8 +314,9 @@ class Admission:
             if node in self._cluster.config.transport.nodes:
                 continue  # it has not left yet, or has failed to leave
             await self._cluster.change({}, [Part(op="rm", path=path)])
-            if node:
-                self._cluster.write_log(f"{name} (id {node}) left the cluster; requested by {by}")
+            if node in self._cluster.removed - self._left:  # any administrator can write such a file
+                self._left.add(node)
+                self._cluster.write_log(f"{name[:63]} (id {node}) left the cluster{_reported(by)}")
 
     async def _remove(self, name: str, why: str) -> bool:
         """Remove a host that has no vote, together with its join record.
@@ -468,6 +470,11 @@ class Admission:
         except Conflict:  # the token has just been revoked
             with contextlib.suppress(NoSuchEntry):
                 await self._cluster.change({}, parts[:1])
+
+
+def _reported(user: str) -> str:
+    """Return the end of an entry that names a user whom only the other host knows."""
+    return f"; the host reports the user {user}" if user else ""
 
 
 def _digest(ticket: str) -> str:

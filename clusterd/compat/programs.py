@@ -14,11 +14,12 @@ from importlib import import_module
 
 from clusterd.compat.fencing import FencingPrograms
 from clusterd.compat.ipc.connection import Connection
-from clusterd.compat.service import Credentials, EventObserver, IpcService, RingObserver
+from clusterd.compat.service import Client, Credentials, EventObserver, IpcService, RingObserver
 from clusterd.compat.table import SERVICES
+from clusterd.control.log_kinds import Topic
 from clusterd.control.reserved_names import is_own_group, is_reserved_group
 from clusterd.control.responses.programs import Programs
-from clusterd.control.server.credentials import Authority
+from clusterd.control.server.credentials import Authority, Peer
 from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
@@ -67,6 +68,7 @@ class CompatServices:
     allows:      returns True if the keys `uidgid.*` let a program use corosync's services. Set by the service cmap.
     trusts:      returns True if root has admitted a program on this host. Set by the service cmap.
     authority:   the rights of local users. Set by the daemon.
+    record:      adds an entry to the record. Set by the daemon.
     change_votes: sets a node's votes as `clusterctl set-votes` does. Raises ClusterError. Set by the daemon.
     connections: open connections, in the order in which they were opened. The values have no meaning.
     closed:      name of a service -> the number of its closed connections.
@@ -82,6 +84,7 @@ class CompatServices:
         self.allows: Callable[[Credentials], bool] = lambda credentials: False
         self.trusts: Callable[[Credentials], bool] = lambda credentials: False
         self.authority = Authority()
+        self.record: Callable[[Peer, Topic, str], None] = lambda caller, topic, text: None
         self.change_votes: Callable[[int, int], Awaitable[None]]
         self.connections: dict[Connection, None] = {}
         self.closed: Counter[str] = Counter()
@@ -146,6 +149,11 @@ class CompatServices:
         Users whom only corosync.conf admits may not, as on the local socket.
         """
         return credentials.uid == 0 or credentials.gid == 0 or self.trusts(credentials)
+
+    def record_change(self, client: Client, text: str) -> None:
+        """Record what a program has changed. text: starts with a verb in the past tense."""
+        found = client.credentials
+        self.record(Peer(found.pid, found.uid, found.gid), "change", f"{text}, with {client.name}")
 
     def may_join(self, credentials: Credentials, group: bytes) -> bool:
         """Return True if a program may join a process group."""

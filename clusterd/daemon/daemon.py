@@ -280,6 +280,7 @@ class Daemon:
             time.monotonic,
             loop.call_later,
         )
+        self.programs.record = self.backend.record.add
         self._server = ControlServer(
             self.backend,
             OPERATIONS,

@@ -14,11 +14,10 @@ import msgpack
 
 from cfs.tree.leases import DIRECTORY as LEASES
 from cfs.tree.locks import LOCK_DIRECTORY
-from cfs.tree.permissions import is_key, is_private, may_contain_private
+from cfs.tree.permissions import is_key, is_private, is_reserved, may_contain_private
 from clusterd.control import requests as ask
 from clusterd.control.log_kinds import Topic
 from clusterd.control.operation import Operation
-from clusterd.handlers.certificate_paths import AUTHORITY, CONFIGURATION
 
 UNRECORDED = {
     "qdevice_check": "only measures",
@@ -41,6 +40,8 @@ UNRECORDED = {
 USERS, TOKENS, PASSWORD = "priv/web/users", "priv/web/tokens", "priv/join-password"
 GUESTS_GROUP = "clusterd-guests"
 _NAMED = {USERS: "the user {}", TOKENS: "the API token {}", "priv/join-token": "a join token"}
+_BUSY = ("nodes/", "ha/", "reserved-ids")  # the guests' daily changes must not use up the allowance for users and keys
+_HEARTBEATS = ("lrm_status", "manager_status")  # Proxmox VE writes them every few seconds
 _GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby")
 _ROUTINE = (ask.Lease, ask.SetValue)
 _CONFIGURING = {
@@ -82,17 +83,21 @@ def is_secret(path: str) -> bool:
     return is_private(path) or is_key(path)
 
 
-def is_administrative(path: str) -> bool:
-    """Return True if a change of this entry is recorded even for local programs."""
+def topic_of(path: str) -> Topic | None:
+    """Return the topic under which a change of this entry is recorded even for local programs, or None."""
+    if not is_reserved(path):
+        return None
     if is_secret(path):
-        return not f"{path}/".startswith((f"{LOCK_DIRECTORY}/", f"{LEASES}/"))
-    return path in (CONFIGURATION, AUTHORITY) or may_contain_private(path)
+        return None if f"{path}/".startswith((f"{LOCK_DIRECTORY}/", f"{LEASES}/")) else "change"
+    if may_contain_private(path) or not path.startswith(_BUSY):
+        return "change"
+    return None if path.rpartition("/")[2].startswith(_HEARTBEATS) else "file"
 
 
 def may_matter(operation: Operation[Any], request: ask.Request, remote: bool) -> bool:
     """Return False for most requests that have no actions. This is fast, because every request passes here."""
     if isinstance(request, ask.FileChange | ask.Transaction):
-        return remote or any(map(is_administrative, request.touched()))
+        return remote or any(map(topic_of, request.touched()))
     if isinstance(request, ask.SendToGroup):
         return remote or request.group == GUESTS_GROUP
     if is_changing(operation):
@@ -176,10 +181,9 @@ def _file_changes(request: ask.FileChange | ask.Transaction, remote: bool) -> It
         if isinstance(part, ask.MakeDirectory) or getattr(part, "op", "") == "mkdir":
             if remote and not any(f"{folder}/".startswith(f"{part.path}/") for folder in _NAMED):
                 yield Action("file", f"{verb} {part.path}")
-        elif is_administrative(part.path) or (to is not None and is_administrative(to)):
-            yield Action("change", f"{verb} {_name(part.path)}{_rights(part) if to is None else f' to {_name(to)}'}")
-        elif remote:
-            yield Action("file", f"{verb} {_short(part.path)}{'' if to is None else f' to {_short(to)}'}")
+        elif (topics := {topic_of(path) for path in (part.path, to) if path}) != {None} or remote:
+            text = f"{verb} {_name(part.path)}{_rights(part) if to is None else f' to {_name(to)}'}"
+            yield Action("change" if "change" in topics else "file", text)
 
 
 def _verb(part: ask.PathRequest) -> str:

@@ -163,6 +163,7 @@ class CfgSession(CorosyncSession):
             for line in (error.problems if isinstance(error, ConfigRefused) else ()) or (str(error),):
                 programs.log.error(f"config: reload for {self.client.name} failed: {line}")
             return response(14, error_of(error))
+        programs.record_change(self.client, "reloaded the configuration")
         return response(14)
 
     def _reopen_logs(self, message: bytes) -> bytes:

@@ -173,7 +173,7 @@ class VotequorumSession(CorosyncSession):
             programs.log.warning(f"compat: {self.client.name} could not {text}: {error}")
             return response(0, error_of(error))
         if is_news:
-            programs.backend.local.log_as_daemon(f"{self.client.name} {text}")
+            programs.record_change(self.client, text)
         return response(0)
 
     def _start_tracking(self, message: bytes) -> bytes:

@@ -387,13 +387,16 @@ async def test_joins_and_leaves_are_in_the_cluster_log(world: World):
     await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET, by="alice")
     await world.admission.cancel_join("hp4", TICKET)
     await world.put(f"{LEAVING_FOLDER}/n9", b'{"node": 9, "by": "bob from 10.1.1.1"}')
+    world.cluster.removed = frozenset({9})
+    await world.put(f"{LEAVING_FOLDER}/never", b'{"node": 8, "by": "bob"}')
+    await world.put(f"{LEAVING_FOLDER}/twice", b'{"node": 9, "by": "bob"}')
     await world.put(f"{LEAVING_FOLDER}/n2", b'{"node": 2, "by": "bob"}')
     await world.admission.remove_unfinished_joins()
     await world.admission.remove_unfinished_joins()
     assert world.cluster.log == [
-        "hp4 (id 4) added from 10.0.0.4 with a one-time token by alice",
+        "hp4 (id 4) added from 10.0.0.4 with a one-time token; the host reports the user alice",
         "hp4 (id 4) removed: the host cancelled its join",
-        "n9 (id 9) left the cluster; requested by bob from 10.1.1.1",
+        "n9 (id 9) left the cluster; the host reports the user bob from 10.1.1.1",
     ]
 
 

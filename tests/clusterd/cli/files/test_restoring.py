@@ -33,7 +33,7 @@ def old_directory(path: str) -> DiscardedEntry:
 
 def restore(client: Client, *chosen: DiscardedEntry, overwrite: bool = True) -> Restoration:
     done = Restoration(chosen, [], overwrite)
-    done.run(client, current_entries(client), "{} restored")
+    done.run(client, current_entries(client))
     return done
 
 
