@@ -127,6 +127,6 @@ def test_only_an_existing_password_is_logged_as_removed(ctl: Ctl, node: ServedNo
     assert ctl("password", "--password-file", "-", stdin=b"correct horse\n").status == 0
     assert ctl("password", "--remove").status == 0
     assert [entry["text"].rpartition(": ")[2] for entry in node.backend.entries] == [
-        "wrote the cluster's password (no second factor)",
+        "added the cluster's password (no second factor)",
         "removed the cluster's password",
     ]

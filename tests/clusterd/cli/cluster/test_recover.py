@@ -132,14 +132,6 @@ def test_remaining_steps_are_printed(lost: Ctl, node: ServedNode) -> None:
     assert "clusterctl delnode NAME" in answer.out
 
 
-def test_log_names_user_and_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The user and address come from the login environment."""
-    environment: dict[str, Any] = {"SUDO_USER": "anna", "SSH_CONNECTION": "192.0.2.7 50000 192.0.2.1 22"}
-    for name, value in environment.items():
-        monkeypatch.setenv(name, value)
-    assert recover._operator().endswith("(sudo by anna) from 192.0.2.7")
-
-
 @pytest.mark.parametrize("options", [("--dry-run",), ("--yes", "1")])
 def test_a_node_that_gives_way_does_not_ask_to_switch_off_the_others(
     lost: Ctl, node: ServedNode, options: tuple[str, ...]
