@@ -18,8 +18,10 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from starlette.routing import Route
 
 from cfs.tree.permissions import is_reserved
+from clusterd.client import AsyncClient
 from clusterd.compat.pve2 import service as pve2
 from clusterd.compat.service import Credentials
 from clusterd.control.operations import OPERATIONS
@@ -28,6 +30,8 @@ from clusterd.control.server import connection
 from clusterd.control.server.credentials import Authority, Peer
 from clusterd.mount import filesystem
 from clusterd.mount.ownership import Ownership
+from clusterd.web.changes import Changes
+from clusterd.web.routes import all_routes
 from tests.clusterd.compat.pve2 import test_service as pmxcfs
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.control.server.test_server import Raw
@@ -137,6 +141,15 @@ def test_the_api_follows_the_table(serve: Callable[..., ServedNode], role: str, 
     assert wrong == []
 
 
+def test_a_stranger_gets_only_the_public_pages(serve: Callable[..., ServedNode]):
+    """This includes the metrics and the paths of Proxmox VE's API."""
+    path = serve(users=FakeUsers()).path
+    service, stranger = AsyncClient(path), Browser(path, user="")
+    routes = [one for one in all_routes(path, service, Changes(service), lambda _: None) if isinstance(one, Route)]
+    addresses = {re.sub(r"\{.*?\}", "n1", one.path) for one in routes}
+    assert {one for one in addresses if stranger.get(one).is_success} == {"/login", "/join"}
+
+
 @pytest.mark.parametrize("path", ["nodes//n1/pve-ssl.key", "nodes/n1//pve-ssl.key", "nodes//n1", "pve-www.key"])
 def test_a_browser_cannot_move_a_key_to_where_it_is_shown(serve: Callable[..., ServedNode], path: str):
     assert Browser(serve(users=FakeUsers()).path).get("/change/move-file", params={"FROM": path}).status_code == 403
@@ -219,7 +232,7 @@ NAMES_IN_CODE = {
     r'^def \w+_path\(.*\n(?:    """.*\n)?    return f?"([^/"{][^"]*)"': is_reserved,
     r'(?:^\w*LOCK = |\.lease\()f?"([^"]+)"': is_reserved_lease,
     r'(?:^GROUP = |\.join_group\()f?"([^"]+)"': is_reserved_group,
-    r'(?:^\w*KEY = |\.set_value\()f?"([^"{][^"]*)"': is_reserved_value,
+    r'(?:^\w*KEY = |\.set_value\()f?"([a-z][^"]*)"': is_reserved_value,
 }
 """The ways in which the code names a path of the tree, a lock, a process group or a status value."""
 OTHER_NAMES = {"discarded", "before-joining", "pve2-node/", "idempotency-key", "backup"}

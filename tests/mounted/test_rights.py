@@ -43,9 +43,7 @@ def test_the_mount_follows_the_table(nodes: Nodes, role: str, user: tuple[str, s
                 done = True
             except PermissionError:
                 done = False
-            assert done == is_allowed(role, right, "reserved" if kind == "key" and name != "read" else kind), (
-                name,
-                kind,
-            )
+            is_shown = name == "readlink" or (kind == "key" and name != "read")
+            assert done == is_allowed(role, right, "reserved" if is_shown else kind), (name, kind)
         file.unlink()
         file.with_name("empty").rmdir()

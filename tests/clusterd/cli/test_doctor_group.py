@@ -6,11 +6,11 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from clusterd.cli.doctor import group
-from tests.clusterd.config.samples import config_of, three
+from tests.clusterd.config.samples import three
 
 
 def test_only_a_cluster_with_a_group_gets_the_finding():
-    configs = config_of(three()), config_of(three() + "uidgid {\n gid: admins\n}\n")
-    without, found = (group.rights(cast(Any, SimpleNamespace(config=config))) for config in configs)
+    configs = three(), three() + "uidgid {\n gid: admins\n}\n"
+    without, found = (group.rights(cast(Any, SimpleNamespace(active_text=config))) for config in configs)
     assert without is None
     assert found is not None and "members of admins" in found.message and "sudo" in found.advice
