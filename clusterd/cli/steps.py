@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 
 from clusterd.cli.context import CommandContext
-from clusterd.cli.output import printable, styled
+from clusterd.cli.output import for_terminal, printable, styled
 from clusterd.client import Client, Failed, UsageError
 
 MAX_PASSWORD = 128  # characters
@@ -122,7 +122,7 @@ def confirm(question: str, yes: bool, option: str = "--yes", accept: Callable[[s
     if not is_interactive():
         asked = question.removesuffix(" (yes/no)")
         raise UsageError(f"{asked} Cannot ask without a terminal; nothing was changed", f"add {option} to confirm")
-    sys.stderr.write(f"{printable(question)} ")
+    sys.stderr.write(f"{for_terminal(question)} ")
     sys.stderr.flush()
     answer = sys.stdin.readline().strip()
     if not (accept(answer) if accept else answer.lower() in ("y", "yes")):

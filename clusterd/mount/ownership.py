@@ -46,7 +46,8 @@ class Ownership:
         return (self.node_name, self.group, self.writable) != before
 
     def link_target(self, link: str) -> bytes:
-        return LINKS[link].format(self.node_name).encode()
+        """Return where a link leads. Root follows it, so the daemon's answer must not lead out of the tree."""
+        return LINKS[link].format(self.node_name.replace("/", "_").replace("..", "__")).encode()
 
     def file_attributes(self, node: Inode, file: File, size: int, mtime: int) -> Attributes:
         """Return the attributes of a file or directory. `nlink` does not count subdirectories."""

@@ -205,7 +205,7 @@ def _read_at_most(source: BinaryIO, most: int) -> bytes:
 def print_data(context: CommandContext, found: Mapping[str, Any]) -> int:
     """Print the raw bytes or, with --json, the text (in base64 if it is not UTF-8)."""
     if not context.json:
-        context.write(found["data"])
+        context.write(found["data"].decode(errors="backslashreplace") if sys.stdout.isatty() else found["data"])
         return 0
     encoding, text = _text(found["data"])
     context.print_json({**found, "encoding": encoding, "data": text})
