@@ -15,7 +15,7 @@ from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Client, ClientError, NotFound
 from clusterd.config.draft import ConfigDraft
 from clusterd.handlers.certificate_paths import AUTHORITY_KEY, RENAMING
-from clusterd.setup.ssh_keys import AUTHORIZED_KEYS, KNOWN_HOSTS
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
 from quorum.device.credentials import PATH as DEVICE_KEY
 
 _STORAGES, _OWN_KEY = "storage.cfg", "pveproxy-ssl.key"

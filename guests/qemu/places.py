@@ -28,6 +28,8 @@ from typing import Any, NamedTuple
 from clusterd.host import kernel
 from clusterd.host.process_stat import read_stat
 
+ALLOWED = Path("/etc/clusterd-storages")
+
 
 class Process(NamedTuple):
     """A process. Its start time distinguishes it from later ones with the same id."""
@@ -80,6 +82,11 @@ class Places(NamedTuple):
     @property
     def state(self) -> Path:
         return self.lab / "guests/state" if self.lab else Path("/var/lib/clusterd-guests")
+
+    @property
+    def allowed(self) -> Path | None:
+        """The file of the allowed storages (allowed.py). None in a lab, which allows all."""
+        return None if self.lab else ALLOWED
 
     def log(self, vmid: int) -> Path:
         return self.state / f"{vmid}.log"

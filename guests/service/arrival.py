@@ -123,7 +123,7 @@ async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Chec
                 text = f"its processors are from {processor_vendor()}, those of {guest.node} from {processor.vendor}"
                 raise ConfigRefused(text, "shut the guest down, and then move it")
         await asyncio.to_thread(check_machine, host, machine, storages)
-        local = storages.local_volumes(machine.disks)
+        local = storages.incoming_volumes(guest.vmid, machine.disks)
         if local.keys() != offer.sizes.keys():
             raise Conflict("storage.cfg has changed meanwhile", "run the command again")
         for key, volume in local.items():

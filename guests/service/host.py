@@ -41,6 +41,7 @@ class Host:
     instances:  the QEMUs of guests, by number. One that has just ended may still be listed.
     activities: the operations in progress, by guest.
     troubles:   what needs attention, by guest and subject.
+    refused:    the storages that root does not allow; `unmet` has the problems that this causes.
     shutting_down: the guests whose power button a user has pressed. They stay off, even if they take long.
     changed:    set when a guest, its file or the cluster may have changed; the supervisor waits for it.
     """
@@ -58,6 +59,8 @@ class Host:
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
         self.troubles: dict[tuple[int, str], Trouble] = {}
+        self.refused: tuple[str, ...] = ()
+        self.unmet: list[Trouble] = []
         self.shutting_down: set[int] = set()
         self.absences = Absences()
         self.is_stopping = False
@@ -167,7 +170,8 @@ class Host:
             failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
             self._stalls = {one: self._stalls.get(one, now) for one in _find_stalls(busy, failed)}
             stalls = [one._replace(since=since) for one, since in self._stalls.items()]
-            report = Report(0, 0, busy, self.copies.times(), sorted([*self.troubles.values(), *stalls]))
+            troubles = sorted([*self.troubles.values(), *stalls, *self.unmet])
+            report = Report(0, 0, busy, self.copies.times(), troubles, self.refused)
             last, when = self._published
             if report != last or time.monotonic() > when + reports.INTERVAL / 2:
                 data = report._replace(time=now, memory=available_memory()).encode()

@@ -10,7 +10,7 @@ from clusterd.cli.active_config import load_active_config
 from clusterd.cli.cluster.membership import check_not_removed, describe_member
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext
-from clusterd.cli.output import printable, styled
+from clusterd.cli.output import printable, styled, write_stderr
 from clusterd.cli.steps import (
     Steps,
     check_may_change,
@@ -134,7 +134,7 @@ def token(context: CommandContext) -> int:
 
 
 def add(context: CommandContext) -> int:
-    from clusterd.setup import create, join, names
+    from clusterd.setup import create, join, names, storages
     from clusterd.setup import join_info as invitation
     from clusterd.setup.guests import check_no_pmxcfs_guests, find_guests, join_first
     from clusterd.setup.https_client import HttpsClient, find_port
@@ -188,6 +188,7 @@ def add(context: CommandContext) -> int:
         steps.warn(obstacle)
     if not context["dry-run"]:
         started = joining.run(plan, guests)
+        storages.allow_configured(where, steps, steps.warn)
         service.wait_for_companions(where)
     answer = {
         "cluster": plan.cluster,
@@ -325,8 +326,8 @@ def certificates(context: CommandContext) -> int:
         if context["ssh"]:
             from clusterd.setup import ssh_host
 
-            made = [*made, *ssh_host.share(client, dry_run)]
-            warnings = list(ssh_host.find_problems())
+            made = [*made, *ssh_host.share(client, lambda keys: _confirm_keys(context, keys), dry_run)]
+            warnings = [*ssh_host.find_skipped(client), *ssh_host.find_problems()]
     lines = [f"{'would create' if dry_run else 'created'} {one}" for one in made]
     lines = lines or ["all certificates are already valid"]
     lines += [f"{styled('!!', '33')}  {printable(warning)}" for warning in warnings]
@@ -335,6 +336,13 @@ def certificates(context: CommandContext) -> int:
         answer["warnings"] = warnings
     context.print_answer(answer, lambda: "\n".join(lines))
     return 0
+
+
+def _confirm_keys(context: CommandContext, keys: list[str]) -> None:
+    """Show the SSH keys that this host is about to trust, and ask."""
+    write_stderr("\n".join(["New SSH keys in the cluster's files:", *(f"  {key}" for key in keys)]))
+    question = "Each login key becomes root on this host. Do they match `ssh-keygen -lf` on their hosts? (yes/no)"
+    confirm(question, bool(context["yes"] or context["dry-run"]))
 
 
 def _check_own_host(context: CommandContext) -> None:

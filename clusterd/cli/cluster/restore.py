@@ -140,7 +140,7 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup, orig
 
 def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup, origin: Origin) -> int:
     from clusterd.client import Client
-    from clusterd.setup import audit, discovery, leave, names
+    from clusterd.setup import audit, discovery, leave, names, storages
     from clusterd.setup.backup import access, new_host, restored_tree
     from clusterd.setup.processes import service
     from clusterd.setup.undo import resume
@@ -174,6 +174,7 @@ def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup, 
     started = new_host.restore_host(place, swap, backup, host, steps)
     with Client(place.socket, name="clusterctl") as client:
         audit.log(client, f"cluster {backup.cluster} restored on {host.name} from a backup of {_date(backup)}")
+    storages.allow_configured(place, steps, steps.warn)
     answer |= {"pid": started.pid, "systemd": started.systemd, "warnings": steps.warnings, "steps": steps.done}
     text = "\n" + printable(f"Cluster {backup.cluster} is running with one node, {host.name}. Add the others:") + "\n"
     text += "  clusterctl join-token         on this host: create a one-time token\n"

@@ -8,7 +8,18 @@ from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, group, network, password, services
+from clusterd.cli.doctor import (
+    arbiter,
+    certificates,
+    configuration,
+    daemon,
+    disk,
+    group,
+    network,
+    password,
+    services,
+    ssh,
+)
 from clusterd.cli.doctor.finding import Finding, problem, reported
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.hints import adapt_commands
@@ -33,6 +44,7 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("certificates", certificates.certificates),
     ("password", password.join_password),
     ("group", group.rights),
+    ("root keys", ssh.root_keys),
     ("host name", configuration.host_name),
     ("addresses", configuration.addresses),
     ("duplicates", network.duplicates),

@@ -100,11 +100,12 @@ COMMANDS = (
             Option("force", "renew this node's certificate even if it is not due"),
             Option("new-authority", "also replace the CA, and thus all certificates"),
             Option("ssh", "also let root use SSH between the nodes"),
+            Option("yes", "with --ssh: trust the new keys without asking", short="y"),
             DRY_RUN,
         ),
         notes="The daemon does this automatically once a day, and whenever nodes join or leave.\n"
         "clusterd does not use SSH, but crmsh and Proxmox VE's migration do. For them,\n"
-        "run `updatecerts --ssh` once on every node.",
+        "run `updatecerts --ssh` on every node, and then again to accept the later keys.",
     ),
     Command(
         "password",

@@ -19,6 +19,7 @@ from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Failed
 from clusterd.config import held_guests
 from clusterd.handlers import certificate_paths
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS
 from clusterd.setup import ssh_keys
 from clusterd.setup.backup.archive import ArbiterAccount, Backup
 from quorum.device import credentials
@@ -66,7 +67,7 @@ def arbiter_account(backup: Backup) -> ArbiterAccount | None:
 
 def _without_root_keys(backup: Backup) -> bytes:
     """Return the authorized SSH keys without those of the original's nodes, which would be root on the copy."""
-    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, ssh_keys.AUTHORIZED_KEYS
+    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, AUTHORIZED_KEYS
     return ssh_keys.remove_keys({path: backup.files[path].data}, nodes)[path]
 
 
@@ -76,7 +77,7 @@ def build_tree(backup: Backup) -> StateImage:
     for path, file in without_keys(backup).files.items():
         if path.partition("/")[0] != certificate_paths.CONFIGURATION:
             kind = DIRECTORY if file.directory else FILE
-            content = _without_root_keys(backup) if path == ssh_keys.AUTHORIZED_KEYS else file.data
+            content = _without_root_keys(backup) if path == AUTHORIZED_KEYS else file.data
             entries[path] = make_entry(
                 path, kind, content, revision=file.revision, created=file.inode, mtime=file.mtime, writer=file.writer
             )

@@ -49,7 +49,7 @@ OTHERS = """
     user add anna --password-file in; api-token list; api-token remove a; guest list; guest status 100;
     guest create; guest destroy 100 --yes; guest shutdown 100; guest stop 100; guest reset 100; guest console 100;
     guest log 100; guest migrate 100 n2; guest drain n1; guest take 100 --from n2 --yes; guest protect 100;
-    guest unprotect 100; guest replicate 100 n2; guest next-id; guest release;
+    guest unprotect 100; guest replicate 100 n2; guest next-id; guest release; storage list;
     pvecm status; pvecm nodes; pvecm expected 2;
     pvecm delnode n3; pvecm qdevice remove; pvecm qdevice setup 127.0.0.1; qm list; qm config 100; qm create 100;
     qm destroy 100; qm migrate 100 n2; qm reset 100; qm shutdown 100; qm start 100; qm status 100; qm stop 100;
@@ -57,7 +57,7 @@ OTHERS = """
 LINES = [[line.strip() for line in lines.split(";")] for lines in (FAST, OTHERS)]
 ON_THE_HOST = "create add updatecerts leave import restore install uninstall start stop restart web doctor lab qnetd"
 """Commands that would change or examine this machine. They use the same clients, and `run_command`."""
-WITHOUT_DAEMON = "keygen identity manual completion help apiver"
+WITHOUT_DAEMON = "storage keygen identity manual completion help apiver"
 PROGRAMS = {"pvecm": PVECM, "qm": QM}
 FOLLOWING = ("--watch", "--follow", "watch", "ctdb")  # asked to continue once the daemon has responded
 

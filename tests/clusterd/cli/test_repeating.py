@@ -65,13 +65,15 @@ ACTIONS = {
     "user enable-totp": "reports that the user has a factor already, but needs a code for the first run",
     "user reset-totp": "reports that the user has no factor, but needs a code to give them one",
     "api-token create": "never replaces a token",
+    "storage allow": "reports that the place is allowed already, but changes a file in /etc",
+    "storage withdraw": "reports that the place is withdrawn already, but changes a file in /etc",
     "manual": "writes files that the caller has named",
 }
 """Commands that never report "already", with the reason."""
 QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
-    *("user list", "api-token list", "compat status", "certificate show"),
+    *("user list", "api-token list", "compat status", "certificate show", "storage list"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""

@@ -80,6 +80,7 @@ class _Places(Places):
     """The directories of a lab, with the rules of a real host."""
 
     in_lab = False
+    allowed = None  # all storages, unless a test gives it a file
 
 
 class Node:
