@@ -50,6 +50,7 @@ def load_own_certificate(chain: bytes, key: bytes) -> OwnCertificate:
     try:
         load_certificate(context, chain + b"\n" + key)
         fields = presented_certificate(context, chain)
+        start, end = (ssl.cert_time_to_seconds(fields[name]) for name in ("notBefore", "notAfter"))
     except ssl.SSLError as error:
         if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             raise UnusableError("the key does not belong to the certificate") from None
@@ -57,9 +58,10 @@ def load_own_certificate(chain: bytes, key: bytes) -> OwnCertificate:
         raise UnusableError(
             f"OpenSSL refuses it: {reason}" if reason else "a file is damaged or not in PEM format"
         ) from None
+    except (ValueError, KeyError):
+        raise UnusableError("the certificate has a damaged name or date") from None
     if not host_names(fields):
         raise UnusableError("the certificate contains no host name")
-    start, end = (ssl.cert_time_to_seconds(fields[name]) for name in ("notBefore", "notAfter"))
     return OwnCertificate(context, host_names(fields), start, end)
 
 

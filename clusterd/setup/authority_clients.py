@@ -1,4 +1,4 @@
-"""Finds the clients that are affected when a node's removal replaces the cluster's certificate authority."""
+"""Finds the clients that are affected when the cluster's certificate authority is replaced."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from clusterd.handlers.certificate_paths import AUTHORITY, own_certificate_path
 RECENT_DAYS = 30
 
 
-def find_affected(client: Client, removed: str) -> list[str]:
-    """Return the sentences of `describe_affected` for the removal of a node."""
+def find_affected(client: Client, removed: str = "") -> list[str]:
+    """Return the sentences of `describe_affected`. removed: the node whose removal replaces the authority, if any."""
     nodes = [node["name"] for node in client.nodes()["nodes"]]
     own, values = [], []
     for node in nodes:

@@ -307,13 +307,15 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
 
 
 def certificates(context: CommandContext) -> int:
-    from clusterd.setup import certificate_renewal, create, quorum_device, ssh_keys
+    from clusterd.setup import authority_clients, certificate_renewal, create, quorum_device, ssh_keys
 
     dry_run, warnings = bool(context["dry-run"]), list[str]()
     if context["ssh"]:
         _check_own_host(context)
     with context.client() as client:
         check_may_change(client)
+        if context["new-authority"]:
+            warnings += authority_clients.find_affected(client)
         if not dry_run:
             create.make_node_directories(client, client.status()["node"]["name"])
         made = certificate_renewal.renew_certificates(
@@ -327,12 +329,12 @@ def certificates(context: CommandContext) -> int:
             from clusterd.setup import ssh_host
 
             made = [*made, *ssh_host.share(client, lambda keys: _confirm_keys(context, keys), dry_run)]
-            warnings = [*ssh_host.find_skipped(client), *ssh_host.find_problems()]
+            warnings += [*ssh_host.find_skipped(client), *ssh_host.find_problems()]
     lines = [f"{'would create' if dry_run else 'created'} {one}" for one in made]
     lines = lines or ["all certificates are already valid"]
     lines += [f"{styled('!!', '33')}  {printable(warning)}" for warning in warnings]
     answer = {"made": made, "changed": made, "dry_run": dry_run}
-    if context["ssh"]:
+    if context["ssh"] or context["new-authority"]:
         answer["warnings"] = warnings
     context.print_answer(answer, lambda: "\n".join(lines))
     return 0

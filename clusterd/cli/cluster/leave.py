@@ -121,6 +121,7 @@ def _next_steps(name: str, left: Leftovers, files: str) -> str:
 
 def leave(context: CommandContext) -> int:
     from clusterd.host import disk_probe
+    from clusterd.setup import authority_clients
     from clusterd.setup import leave as leaving
     from clusterd.setup.undo import resume
     from clusterd.state.node_paths import node_paths
@@ -135,11 +136,15 @@ def leave(context: CommandContext) -> int:
         return _already_standalone(context, where)
     begun = leaving.LeaveProgress.load(where, found)
     name, cluster = found.name_of(found.me), begun.cluster if begun else found.cluster_name
+    steps = Steps(context)
     if not (begun and begun.agreed):
         alone = bool(context["alone"]) or begun is not None
         try:
             with context.client() as client:
                 _check_may_leave(client, name, bool(context["force"]), alone)
+                if not alone and len(found.transport.nodes) > 1 and client.quorum()["quorate"]:
+                    for sentence in authority_clients.find_affected(client, name):
+                        steps.warn(sentence)
         except NoDaemon as error:
             if not alone:
                 start = "clusterctl stop && clusterctl start" if error.reason == "silent" else "clusterctl start"
@@ -148,14 +153,20 @@ def leave(context: CommandContext) -> int:
                 raise NoDaemon(text, hint) from error
     if context["dry-run"]:
         would = f"{name} would leave cluster {cluster}"
-        context.print_answer({"cluster": cluster, "dry_run": True, "changed": [would]}, lambda: would)
+        answer = {"cluster": cluster, "dry_run": True, "changed": [would], "warnings": steps.warnings}
+        context.print_answer(answer, lambda: would)
         return 0
     confirm(f"Remove {name} from cluster {cluster}? (yes/no)", context["yes"])
-    steps = Steps(context)
     leaving.leave_cluster(where, bool(context["alone"]), steps)
     others = [node.name for node in found.transport.nodes.values() if node.id != found.me]
     context.print_answer(
-        {"cluster": cluster, "dry_run": False, "changed": [f"{name} left cluster {cluster}"], "steps": steps.done},
+        {
+            "cluster": cluster,
+            "dry_run": False,
+            "changed": [f"{name} left cluster {cluster}"],
+            "steps": steps.done,
+            "warnings": steps.warnings,
+        },
         lambda: _standalone_steps(name, others, bool(context["alone"])),
     )
     return 0
@@ -171,7 +182,13 @@ def _already_standalone(context: CommandContext, where: NodePaths) -> int:
         text = f"{where.config} does not exist, but a daemon is running"
         raise Conflict(text, "specify the daemon's files with --config and --state")
     cluster = None if standalone is None else standalone.cluster_name
-    answer: dict[str, Any] = {"cluster": cluster, "dry_run": bool(context["dry-run"]), "changed": [], "steps": []}
+    answer: dict[str, Any] = {
+        "cluster": cluster,
+        "dry_run": bool(context["dry-run"]),
+        "changed": [],
+        "steps": [],
+        "warnings": [],
+    }
     context.print_answer(answer, lambda: "this host is already standalone; nothing was changed")
     return 0
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from clusterd.admission.web_users import TOKEN_USES
 from clusterd.cli.files.restoring import exclusion_reason
 from clusterd.client import Client
 from clusterd.handlers.own_certificate_check import OwnCertificateCheck
-from clusterd.host.own_certificate import OwnCertificate
+from clusterd.host.own_certificate import OwnCertificate, UnusableError, load_own_certificate
 from clusterd.setup import own_certificate
 from clusterd.setup.certificates import CertificatePair
 from tests.clusterd.cli.conftest import Ctl
@@ -106,6 +107,18 @@ async def test_status_follows_the_files():
         files = pair and (pair.certificate, pair.key)
         found = await check.find_problem(1, "n1")
         assert (found and found["code"]) == code
+
+
+def test_a_damaged_name_or_date_is_no_internal_error():
+    """OpenSSL accepts such certificates."""
+    der = ssl.PEM_cert_to_DER_cert(CLUSTER.certificate.decode())
+    for old, new in ((b"\x82\x03hp1", b"\x82\x03h\xff1"), (b"Z\x17\x0d", b"?\x17\x0d")):
+        with pytest.raises(UnusableError):
+            load_own_certificate(ssl.DER_cert_to_PEM_cert(der.replace(old, new)).encode(), CLUSTER.key)
+
+
+def test_a_new_authority_names_the_clients_too(ctl: Ctl):
+    assert "is needed by all clients of n1, n2, n3" in ctl("updatecerts", "--new-authority", "--dry-run").out
 
 
 def test_a_short_lived_certificate_is_not_always_due():
