@@ -82,7 +82,7 @@ async def test_a_logout_leaves_a_running_command_its_session():
     commands, ended = Endless(), list[str]()
 
     class Service(AsyncClient):
-        async def end_session(self, ticket: str) -> Any:
+        async def end_session(self, ticket: str, address: str) -> Any:
             assert not commands.running
             ended.append(ticket)
 
@@ -103,7 +103,7 @@ async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: 
     commands, ended = Endless(), asyncio.Event()
 
     class Service(AsyncClient):
-        async def end_session(self, ticket: str) -> Any:
+        async def end_session(self, ticket: str, address: str) -> Any:
             ended.set()
 
     commands.start(ANNA, [], "")

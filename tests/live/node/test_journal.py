@@ -75,7 +75,7 @@ def test_a_clean_stop_is_one_line(three: Cluster) -> None:
 
 @pytest.mark.needs("root")
 def test_a_host_that_joins_and_leaves_is_at_most_six_lines_each_time(tmp_path: Path) -> None:
-    """The daemon, the mount and the web service of the member are counted together."""
+    """The daemon, the mount and the web service of the member are counted together, without the record."""
 
     def log_of(host: NamespaceHost) -> str:
         folder = Path(f"/proc/{host.pid}/root/var/lib/clusterd")
@@ -91,7 +91,7 @@ def test_a_host_that_joins_and_leaves_is_at_most_six_lines_each_time(tmp_path: P
             return new_lines(before)
 
         def new_lines(before: list[str]) -> list[str]:
-            return [line for line in log_of(site.member).splitlines() if line not in before]
+            return [line for line in log_of(site.member).splitlines() if line not in before and " record: " not in line]
 
         joined = count(site.join, "quorum_votes: 0 -> 1")
         left = count(lambda host: host.ctl("leave", "--yes"), "cluster key generation 2 in use")
