@@ -157,6 +157,14 @@ def test_a_failed_check_keeps_the_form(site: SetupSite):
     assert site.browser.post("/join/run").headers["location"] == "/join"
 
 
+def test_the_code_reaches_the_command_only_on_its_standard_input(site: SetupSite):
+    form = {"invitation": "fails", "password": "copper-kettle-41", "code": "081 804"}
+    assert "081" not in site.browser.post("/join", data=form).text
+    (request,) = site.root.requests
+    assert request.input == "copper-kettle-41\n081804\n"
+    assert request.words()[-5:] == ["--password-file", "-", "--code-file", "-", "--dry-run"]
+
+
 def test_r079_a_joining_host_can_choose_its_links(site: SetupSite):
     form = {"invitation": JOIN_TOKEN, "link 10.0.0.2": "0", "link 10.1.0.2": "1"}
     checks = site.browser.post("/join", data=form).text

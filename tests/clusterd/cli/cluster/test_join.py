@@ -10,6 +10,8 @@ import pytest
 from clusterd.admission import tokens
 from clusterd.cli import steps
 from clusterd.client import Denied, Failed
+from clusterd.client.errors import from_wire
+from clusterd.control.errors import CodeRequired, describe
 from clusterd.setup import certificate_renewal, certificates
 from clusterd.setup.join import JoinAttempt
 from tests.clusterd.cli.conftest import Ctl, Run
@@ -82,6 +84,21 @@ def test_printed_commands_contain_no_secret(ctl: Ctl):
     assert tokens.is_token(token) and token not in "".join(lines)
     assert lines[-1] == "  clusterctl add 127.77.0.1"
     assert "--token" not in ctl("join-info").out
+
+
+def test_the_code_follows_the_password_on_standard_input(add, monkeypatch: pytest.MonkeyPatch):
+    bodies = []
+
+    def post(_: object, path: str, body: dict[str, object]) -> None:
+        bodies.append(body)
+        raise from_wire(describe(CodeRequired("no code"), 1))
+
+    monkeypatch.setattr(JoinAttempt, "contact_member", lambda _: "prod")
+    monkeypatch.setattr("clusterd.setup.https_client.HttpsClient.post", post)
+    assert "--code-file" in add("--password-file", "-", *TRUSTED, stdin=b"secret\n").err
+    add("--password-file", "-", "--code-file", "-", *TRUSTED, stdin=b"secret\n081 804\n")
+    assert "code" not in bodies[0], "an older member refuses the field"
+    assert (bodies[1]["secret"], bodies[1]["code"]) == ("secret", "081804")
 
 
 def test_token_is_read_from_a_file_or_standard_input(add, tmp_path: Path):
