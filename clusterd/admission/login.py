@@ -149,7 +149,7 @@ class Login:
         self._require_tree()
         file = self._read(web_users.user_path(user)) if web_users.is_name(user) else b""
         if not await self._passwords.verify(address, user, file or no_password(user), secret, code, _USE_LINK):
-            raise NotAdmitted(WRONG_CODE if code else "wrong user name or password")
+            raise NotAdmitted(WRONG_CODE if code else "wrong user name or password, or a code is missing")
         return self._issue(user, file)
 
     def renew(self, ticket: str) -> LoggedIn:

@@ -17,7 +17,6 @@ class Cluster(Protocol):
     @property
     def state(self) -> TreeState: ...
     async def change(self, conditions: dict[str, int], parts: list[Part]) -> None: ...
-    def write_log(self, text: str) -> None: ...
 
 
 async def change_factor(cluster: Cluster, passwords: PasswordCheck, user: str, asked: ChangeTotp, now: float) -> bytes:
@@ -44,5 +43,4 @@ async def change_factor(cluster: Cluster, passwords: PasswordCheck, user: str, a
         raise NotAdmitted("wrong password" if asked.key else WRONG_CODE)
     changed = totp.with_factor(file, factor)
     await cluster.change({path: revision}, [Part(op="put", path=path, data=changed)])
-    cluster.write_log(f"user {user} {'enabled' if asked.key else 'removed'} their second factor, from {asked.address}")
     return changed

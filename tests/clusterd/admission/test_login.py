@@ -86,7 +86,7 @@ async def test_a_named_user_has_their_own_role(world: LoginWorld):
 async def test_a_wrong_password_is_refused_without_saying_which_part_is_wrong(
     world: LoginWorld, user: str, secret: str
 ):
-    with pytest.raises(NotAdmitted, match=r"^wrong user name or password$"):
+    with pytest.raises(NotAdmitted, match=r"^wrong user name or password, or a code is missing$"):
         await world.login.log_in("10.0.0.9", user, secret)
 
 
