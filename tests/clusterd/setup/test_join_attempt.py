@@ -132,6 +132,8 @@ class Host:
     def running_pid(self, _: NodePaths) -> int | None:
         return None if self.daemon is None else 7
 
+    responding_pid = running_pid
+
     def start(self, _: NodePaths) -> Started:
         self.daemon = self.daemon or self.place.config.read_bytes()
         return Started(systemd=False, pid=7)
