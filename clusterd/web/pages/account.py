@@ -11,7 +11,6 @@ from markupsafe import Markup
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from clusterd.admission import totp
 from clusterd.client import AsyncClient, ClientError
 from clusterd.control.requests import MAX_CODE, MAX_SECRET, TOTP_KEY
 from clusterd.control.responses.status import Status
@@ -43,6 +42,8 @@ class AccountPage:
                 return response
         if session.get("totp"):
             return {"enabled": True, "error": error}
+        from clusterd.admission import totp  # only this page needs the 8 MB of cryptography
+
         factor = totp.Factor(key) if key else totp.new_factor()
         uri = factor.format_uri(session["user"], status["cluster"]["name"])
         picture = segno.make(uri, micro=False).svg_inline(scale=4, dark="#000", light="#fff")
