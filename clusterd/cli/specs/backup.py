@@ -52,11 +52,8 @@ COMMANDS = (
             DRY_RUN,
             *PATH_OPTIONS,
         ),
-        "In a running cluster, this lists the files that differ and replaces them\n"
-        "after a confirmation; files that are not in the backup stay. Private files,\n"
-        "keys and rights are skipped unless PATH is the file itself. On a host\n"
-        "without a cluster, it starts the cluster with this host as its only node.\n"
-        "Then add the others. The original may still be running, so the copy has no\n"
-        "arbiter and starts no guest until you run the commands that this one prints.",
+        "In a running cluster, this replaces the files that differ, after a question.\n"
+        "It skips private files, keys and rights unless PATH is the file itself. On a\n"
+        "new host, it starts a cluster of one node, without arbiter or running guests.",
     ),
 )

@@ -85,12 +85,10 @@ COMMANDS = (
             DRY_RUN,
             *PATH_OPTIONS,
         ),
-        "The command asks for a token from `join-token`, or for the cluster's password.\n"
-        "If `admin` has a second factor, the password also needs a code.\n"
-        "All checks run before anything is changed. If a step fails or is interrupted,\n"
-        "everything is rolled back. This host's old files are quarantined (see\n"
-        "`fs discarded`). Its addresses are detected if it is on the same networks as the\n"
-        "other nodes.",
+        "The command asks for a token from `join-token`, or for the cluster's password\n"
+        "and its code, if any. All checks come first, and a failure or an interrupt\n"
+        "rolls everything back. This host's old files are quarantined (`fs discarded`).\n"
+        "Its addresses are detected if it is on the same networks as the other nodes.",
     ),
     Command(
         "updatecerts",

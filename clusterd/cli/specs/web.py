@@ -67,7 +67,7 @@ COMMANDS = (
     Command(
         "user enable-totp",
         "web.totp:enable",
-        "give a user a second factor: codes from an authenticator app",
+        "give a user a second factor (an authenticator app)",
         (_USER,),
         (DRY_RUN,),
         "The command shows a QR code for the app, and asks for the app's first code.\n"
