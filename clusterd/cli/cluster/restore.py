@@ -174,7 +174,10 @@ def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup, 
     started = new_host.restore_host(place, swap, backup, host, steps)
     with Client(place.socket, name="clusterctl") as client:
         audit.log(client, f"cluster {backup.cluster} restored on {host.name} from a backup of {_date(backup)}")
-    storages.allow_configured(place, steps, steps.warn)
+    if origin.doubt:
+        steps.warn("an unverified backup allows no storage on this host: see `clusterctl storage list`")
+    else:
+        storages.allow_configured(place, steps, steps.warn)
     answer |= {"pid": started.pid, "systemd": started.systemd, "warnings": steps.warnings, "steps": steps.done}
     text = "\n" + printable(f"Cluster {backup.cluster} is running with one node, {host.name}. Add the others:") + "\n"
     text += "  clusterctl join-token         on this host: create a one-time token\n"
