@@ -21,7 +21,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocketClose
 
-from clusterd.client import ClientError, Denied, LimitExceeded
+from clusterd.client import ClientError, Denied, UsageError
 from clusterd.web.endpoints import http_status
 
 HERE = Path(__file__).parent
@@ -106,8 +106,8 @@ class Protection:
             await send(message)
 
         if too_large:
-            error = LimitExceeded(f"the address and headers of this request are larger than {MAX_HEAD} bytes")
-            await _refuse(request, error, 431)(scope, receive, send_protected)
+            error = UsageError(f"the address and headers of this request are larger than {MAX_HEAD} bytes")
+            await _refuse(request, error, 400)(scope, receive, send_protected)
         elif refusal := self._find_refusal(request, request.method not in SAFE_METHODS):
             await _refuse(request, Denied(refusal), 403)(scope, receive, send_protected)
         else:

@@ -101,4 +101,4 @@ async def test_every_route_costs_little(serve: Callable[..., ServedNode], cookie
 )
 async def test_a_long_head_is_refused(target: str, cookie: str) -> None:
     """The HTTP parser's own limit does not apply to a head that arrives in one piece."""
-    assert (await request(make_app([], lambda _: False), target, cookie)).status == 431
+    assert (await request(make_app([], lambda _: False), target, cookie)).status == 400
