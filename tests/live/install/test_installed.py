@@ -286,7 +286,7 @@ def test_r172_a_terminal_on_another_node(package: Path, tmp_path: Path) -> None:
             assert "hp2\n" in screen.replace("\r", "") and "NoNewPrivs:\t0" in screen, screen
             wait_until(lambda: len(terminal_entries(one)) == 2)
             closed, opened = terminal_entries(one)
-            assert opened == ("hp2", "admin@pve", "a terminal was opened (by admin@pve from 127.0.0.1)")
+            assert opened == ("hp2", "admin@pve", "a terminal was opened (by admin@pve from 10.100.0.1)")  # hp1
             assert closed[2].startswith("a terminal was closed after ")
 
 

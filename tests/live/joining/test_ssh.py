@@ -61,7 +61,7 @@ def test_r178_root_can_log_in_on_every_node(pair: list[NamespaceHost]) -> None:
     for host in pair:
         assert [reached(host, name) for name in ("hp1", "hp2", "10.100.0.1", "10.100.0.2")] == ["hp1", "hp2"] * 2
     one, two = pair
-    one.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "/run/laptop")
+    one.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "anna@laptop", "-f", "/run/laptop")
     one.run_line("cat /run/laptop.pub >> /etc/pve/priv/authorized_keys")
     laptop = "-o", "IdentitiesOnly=yes", "-i", "/run/laptop", "-o", "IdentityAgent=none", "hp2"
     assert "add --yes" in two.run("clusterctl", "updatecerts", "--ssh", check=False).stderr
