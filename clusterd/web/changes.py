@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 
+from starlette.requests import Request
 from starlette.responses import StreamingResponse
 
 from clusterd.client import AsyncClient, ClientError
@@ -19,7 +20,7 @@ MIN_INTERVAL = 1.0
 FIGURES = 5.0
 """Seconds after which pages are notified even without an event, because latencies and loads change all the time."""
 _RETRY = 1.0
-_LIFETIME = 600.0  # then the browser connects again
+_LIFETIME = 600.0  # then the browser connects again, and its session is checked
 
 
 class Changes:
@@ -76,20 +77,13 @@ class Changes:
             await asyncio.sleep(MIN_INTERVAL)
 
 
-def stream(changes: Changes, wait_until_revoked: Callable[[], Awaitable[object]]) -> StreamingResponse:
-    """Return server-sent events, one for each number, until the user's session ends."""
+def stream(_: Request, changes: Changes) -> StreamingResponse:
+    """Return server-sent events: one for each number."""
 
     async def events() -> AsyncIterator[str]:
-        revoked = asyncio.ensure_future(wait_until_revoked())
-        try:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_LIFETIME):
-                    async for number in changes.numbers():  # at least every FIGURES seconds
-                        if revoked.done():
-                            revoked.result()
-                            return
-                        yield f"data: {number}\n\n"
-        finally:
-            revoked.cancel()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_LIFETIME):
+                async for number in changes.numbers():
+                    yield f"data: {number}\n\n"
 
     return StreamingResponse(events(), media_type="text/event-stream", headers={"cache-control": "no-store"})

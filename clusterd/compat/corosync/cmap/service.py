@@ -39,7 +39,6 @@ class Cmap:
         self._members = runtime.MemberKeys(self.settings.keys)
         self._access = AccessList(self.settings.keys, loop, programs.log)
         programs.allows = self._access.admits
-        programs.trusts = self._access.trusts
         config = self._node.active_config.config
         self.settings.keys.replace((), {**runtime.service_keys(), **self._configured(config)})
         self._access.load(config.text)
@@ -48,7 +47,7 @@ class Cmap:
         return self._programs.check_access(credentials)
 
     def connect(self, client: Client) -> CmapSession:
-        return CmapSession(client, (self.settings, self._statistics), self._programs.may_control(client.credentials))
+        return CmapSession(client, (self.settings, self._statistics))
 
     # -- events of the node ----------------------------------------------------------------------------------
 
