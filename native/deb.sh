@@ -23,7 +23,7 @@ command -v mmdebstrap >/dev/null || fail "mmdebstrap is missing: apt install mmd
 
 # image RELEASE NAME PACKAGES: print the path of a fresh system with these packages, a month old at most.
 image() {
-    image=$cache/debian-$1-$2.tar
+    image=$cache/debian-$1-$2-$(echo "$3" | cksum | cut -d " " -f 1).tar # another list needs another image
     if [ -z "$(find "$image" -mtime -30 2>/dev/null)" ]; then
         echo "downloading Debian $1 ($2) ..." >&2
         mkdir -p "$cache"
