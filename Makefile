@@ -27,7 +27,7 @@ MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo install install-qnetd uninstall uninstall-qnetd docs check test test-deps test-system test-full \
-	system-tier coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture lock clean linux venv venv-dev venv-docs venv-fuzz
+	system-tier coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture audit lock clean linux venv venv-dev venv-docs venv-fuzz
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
@@ -52,6 +52,7 @@ help:
 	@echo "make repo         create a signed apt repository of the packages in dist/ (DIR=)"
 	@echo "make fuzz         fuzz every decoder and core, then run the property tests 100 times longer (MINUTES=5 TARGETS=)"
 	@echo "make torture      run five real daemons under faults and load, then programs on mounts (MINUTES=10 for each)"
+	@echo "make audit        look up known holes in the runtime requirements"
 	@echo "make lock         update the locked requirements"
 	@echo "make clean        remove .venv, caches, builds and benchmark results"
 
@@ -174,6 +175,9 @@ fuzz: venv-fuzz
 torture: venv-dev
 	@$(PY) -m tests.torture --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(if $(NODES),--nodes $(NODES))
 	@$(PY) -m tests.mounted.load --seconds $$(($(or $(MINUTES),10) * 60))
+
+audit: venv
+	@requirements/audit.sh
 
 lock: venv
 	@requirements/lock.sh

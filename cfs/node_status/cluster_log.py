@@ -1,13 +1,12 @@
 """Keeps the cluster log: messages for operators, written by programs on all nodes. The log is the same on every node.
 
-Each node's entries are limited to MAX_BYTES separately, so a node that writes a lot displaces only its own entries.
+Each node's entries are limited separately, and so are those of each author (log_shares.py).
 clusterd/state/cluster_log_file.py keeps a copy on disk.
 
 An entry's number is the time at which it was written, in microseconds. If necessary, it is increased to exceed the
 number of the node's previous entry. The numbers determine the order of the log and which entries are kept.
 
-The same entries always produce the same log, regardless of duplicates or arrival order. The newest entries of each node
-are kept. Entries that have been dropped are not accepted again (`floor`).
+The same entries always produce the same log, regardless of duplicates or arrival order.
 """
 
 from __future__ import annotations
@@ -21,11 +20,10 @@ from heapq import merge
 from itertools import islice
 
 from cfs.node_status.log_filter import LogFilter
+from cfs.node_status.log_shares import LONG_ENTRIES, ROOT_ENTRIES, SHORT, USER_ENTRIES, Shares, StoredEntry
 from transport.errors import BadArgument, WireError
 from transport.ids import NodeId
 
-MAX_BYTES = 128 << 10
-"""Maximum size of one node's encoded entries, in bytes."""
 MAX_TEXT = 4096
 """Maximum size of an entry's text, in bytes. Longer text is truncated."""
 MAX_NAME = 255
@@ -34,6 +32,8 @@ MAX_NUMBER = 1 << 62
 DEFAULT_COUNT = 50
 _HEAD = struct.Struct("!QQIB")
 MAX_ENTRY = _HEAD.size + 2 * (1 + MAX_NAME) + MAX_TEXT
+MAX_BYTES = (ROOT_ENTRIES + USER_ENTRIES) * SHORT + LONG_ENTRIES * MAX_ENTRY
+"""Maximum size of one node's encoded entries, in bytes."""
 _MASK = (1 << 64) - 1
 
 
@@ -91,23 +91,16 @@ class ClusterLogEntry:
             raise WireError("log entry: not UTF-8") from error
 
 
-StoredEntry = tuple[int, NodeId, bytes]
-"""An entry's number, node and encoding. The logs of several nodes can be merged without decoding the entries."""
-
-
 class NodeLog:
-    """The log entries of one node.
+    """The log entries of one node."""
 
-    floor: entries up to this number are neither kept nor accepted.
-    """
-
-    __slots__ = ("_digest", "_entries", "_node", "floor", "size")
+    __slots__ = ("_digest", "_entries", "_node", "_shares", "size")
 
     def __init__(self, node: NodeId) -> None:
         self._node = node
         self._entries: list[StoredEntry] = []  # sorted
         self._digest = 0
-        self.floor = 0
+        self._shares = Shares()
         self.size = 0
 
     @property
@@ -121,12 +114,10 @@ class NodeLog:
 
         It is 0 if there have never been any entries.
         """
-        return (self._digest + self.floor) & _MASK
+        return self._digest & _MASK
 
     def add(self, number: int, data: bytes) -> bool:
         """Add an encoded entry. Return False if the entry is already present or too old."""
-        if number <= self.floor:
-            return False
         entry = (number, self._node, data)
         place = bisect_left(self._entries, entry)
         if place < len(self._entries) and self._entries[place] == entry:
@@ -134,20 +125,12 @@ class NodeLog:
         self._entries.insert(place, entry)
         self.size += len(data)
         self._digest += _hash(data)
-        while self.size > MAX_BYTES:
-            self.drop_up_to(self._entries[0][0])
-        return number > self.floor
-
-    def drop_up_to(self, floor: int) -> None:
-        """Permanently drop all entries up to this number."""
-        if floor <= self.floor:
-            return
-        self.floor = floor
-        count = bisect_right(self._entries, floor, key=_number)
-        for _, _, data in self._entries[:count]:
-            self.size -= len(data)
-            self._digest -= _hash(data)
-        del self._entries[:count]
+        dropped = self._shares.add(entry)
+        if dropped is not None:
+            del self._entries[bisect_left(self._entries, dropped)]
+            self.size -= len(dropped[2])
+            self._digest -= _hash(dropped[2])
+        return dropped != entry
 
     def entries_after(self, number: int, size: int) -> list[StoredEntry]:
         """Return the next entries after `number`, in order, totaling about `size` bytes.
@@ -194,7 +177,7 @@ class ClusterLog:
         if not 0 <= priority <= 7:
             raise BadArgument(f"invalid priority {priority}: must be between 0 (emergency) and 7 (debug)")
         log, time = self.node_log(node), min(max(time, 0), MAX_NUMBER)
-        number = min(max(log.last_number + 1, log.floor + 1, time), MAX_NUMBER)
+        number = min(max(log.last_number + 1, time), MAX_NUMBER)
         try:
             names = [name.encode() for name in (user, tag)]
             cut = text.encode()[:MAX_TEXT].decode(errors="ignore")
@@ -206,15 +189,12 @@ class ClusterLog:
         log.add(number, data)
         return number, data
 
-    def merge_copy(self, node: NodeId, floor: int, entries: Iterable[bytes]) -> Iterator[ClusterLogEntry]:
+    def merge_copy(self, node: NodeId, entries: Iterable[bytes]) -> Iterator[ClusterLogEntry]:
         """Merge another copy of a node's log. Yield the entries that this copy lacked.
-
-        floor: the other copy has dropped the node's entries up to this number.
 
         Raises WireError for an invalid entry.
         """
         log = self.node_log(node)
-        log.drop_up_to(floor)
         for data in entries:
             entry = ClusterLogEntry.decode(data)
             if log.add(entry.number, data):

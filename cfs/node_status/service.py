@@ -169,7 +169,7 @@ class NodeStatus(Service):
     def restore_log(self, saved: LogEntries) -> None:
         """Add log entries that this node has saved. Call this before the node starts. Raises WireError."""
         if self._keeps_log(saved.node):
-            list(self.log.merge_copy(saved.node, saved.floor, saved.entries))
+            list(self.log.merge_copy(saved.node, saved.entries))
 
     def saved_log(self) -> list[LogEntries]:
         """Return the whole cluster log in messages of about CHUNK bytes, from which `restore_log` restores it."""
@@ -178,7 +178,7 @@ class NodeStatus(Service):
             last = 0
             while entries := log.entries_after(last, CHUNK):
                 last = entries[-1][0]
-                found.append(LogEntries(node, log.floor, [data for _, _, data in entries]))
+                found.append(LogEntries(node, 0, [data for _, _, data in entries]))
         return found
 
     def get_value(self, node: NodeId, key: str) -> StatusValue | None:
@@ -234,7 +234,7 @@ class NodeStatus(Service):
                 self.events.append(ValueChanged(sender, message.key))
         elif isinstance(message, LogEntries):
             if self._keeps_log(message.node):
-                for entry in self.log.merge_copy(message.node, message.floor, message.entries):
+                for entry in self.log.merge_copy(message.node, message.entries):
                     self.events.append(EntryLogged(message.node, entry))
         elif isinstance(message, SnapshotStart):
             values.start_snapshot()
@@ -349,12 +349,12 @@ class NodeStatus(Service):
             entries = node_log.entries_after(self._sent_up_to[node], CHUNK)
             if entries:
                 self._sent_up_to[node] = entries[-1][0]
-                return LogEntries(node, node_log.floor, [data for _, _, data in entries])
+                return LogEntries(node, 0, [data for _, _, data in entries])
             self._logs_to_send.popleft()
         return None
 
     def _next_log_entries(self) -> LogEntries:
-        message = LogEntries(self.me, self.log.node_log(self.me).floor, [])
+        message = LogEntries(self.me, 0, [])
         size = 0
         while self._new_entries and size < CHUNK:
             data = self._new_entries.popleft()

@@ -1,15 +1,28 @@
-"""Validates and splits tree paths.
+"""Normalizes, validates and splits tree paths.
 
 A path consists of names joined by `/`, without a leading slash. The root is the empty string. Paths are compared byte
-for byte, without case folding or normalization.
+for byte, without case folding or Unicode normalization.
 """
 
 from __future__ import annotations
+
+import re
 
 from cfs.limits import NAME_BYTES
 from cfs.tree.operations import Code
 
 _FORBIDDEN_PARTS = frozenset({"", ".", ".."})
+_UNUSUAL = re.compile(r"(^|/)(\.|/|$)|\0").search
+
+
+def normalize(path: str) -> str:
+    """Remove leading, trailing and repeated slashes from a path. Raises ValueError for `.`, `..` and NUL."""
+    if not _UNUSUAL(path):
+        return path
+    parts = [part for part in path.split("/") if part]
+    if any(part in (".", "..") or "\0" in part for part in parts):
+        raise ValueError("`.`, `..` and NUL are not allowed in a path")
+    return "/".join(parts)
 
 
 def check_path(path: str, depth: int) -> Code:

@@ -1,23 +1,45 @@
 """Derives permissions from the path alone, as pmxcfs does. No permissions are stored.
 
-Everything belongs to root. `priv`, `nodes/NAME/priv` and everything below them are private: only root and the daemon's
-own uid have access (docs/promises.md, X3). The configured group has access to everything else.
+This is the one rule of the local socket, the web service, the mount and `pve2` (docs/security.md). Paths must be
+normalized first (cfs/tree/paths.py). There are four kinds of files:
+
+private:  `priv`, `nodes/NAME/priv` and everything below them. Only ADMIN has access.
+key:      the keys of web servers. They are not private, because Proxmox VE's web server needs them.
+reserved: what clusterd or Proxmox VE interprets. Only ADMIN may change it.
+ordinary: everything else.
 """
 
 from __future__ import annotations
 
+import re
 import sys
-from enum import Enum
+from enum import Flag
 
 from cfs.limits import NAME_BYTES
 
+_RESERVED = frozenset(
+    {"nodes", "priv", "ha", "sdn", "firewall", "mapping", "virtual-guest", "notification-templates", "reserved-ids"}
+    | {"local", "qemu-server", "lxc", "openvz"}
+)
+"""Names in the root directory that are reserved, with everything below them."""
+_RESERVED_PREFIXES = ("clusterd", "corosync", "ceph", "vzdump", "pve-", "authkey", ".")
+"""The dot is for special files, and for the temporary files of rsync and editors."""
+_RESERVED_PATTERN = re.compile(r"\.cfg\b|\Ased[A-Za-z0-9]{6}\Z").search
+"""Includes the temporary files that are about to replace such a file: `user.cfg.tmp.PID`, and that of `sed -i`."""
 
-class Caller(Enum):
-    """A class of local processes, determined by their peer credentials."""
 
-    ADMIN = "admin"  # root, or the uid clusterd runs as
-    GROUP = "group"  # a member of the configured group
-    OTHER = "other"
+class Caller(Flag):
+    """The rights of a process in the tree. The roles can be combined."""
+
+    VIEWER = 1  # reads reserved and ordinary files
+    READS_KEYS = 2
+    CHANGES_ORDINARY = 4
+    OWNS = 8
+
+    OTHER = 0  # sees only names
+    PROXY = VIEWER | READS_KEYS  # Proxmox VE's web server
+    GROUP = VIEWER | CHANGES_ORDINARY  # a member of the configured group
+    ADMIN = PROXY | GROUP | OWNS  # root, the daemon's user, or an administrator of the web interface
 
 
 def is_private(path: str) -> bool:
@@ -27,9 +49,22 @@ def is_private(path: str) -> bool:
 
 
 def is_key(path: str) -> bool:
-    """Return True for the key of a node's certificate. It is not in a private directory, because the group needs it."""
+    """Return True for `pve-www.key` and `nodes/NAME/*.key`, and for their temporary files and old copies."""
     parts = path.split("/", 3)
-    return len(parts) == 3 and parts[0] == "nodes" and parts[2].endswith(".key")
+    if len(parts) == 1:
+        return "pve-www.key" in path
+    return len(parts) == 3 and parts[0] == "nodes" and ".key" in parts[2]
+
+
+def is_reserved(path: str) -> bool:
+    """Return True if a path can name a command, a key, an identity, a right or a path on a host.
+
+    Only the first name counts. An ordinary directory therefore contains nothing reserved, and can be moved as a whole.
+    """
+    first = path.partition("/")[0]
+    if not first or first in _RESERVED or first.startswith(_RESERVED_PREFIXES):
+        return True
+    return is_key(first) or _RESERVED_PATTERN(first) is not None
 
 
 def may_contain_private(path: str) -> bool:
@@ -51,31 +86,32 @@ def after_private(path: str) -> str:
     return f"{directory}/{chr(sys.maxunicode) * NAME_BYTES}"
 
 
-def mode_bits(path: str, directory: bool, writable: bool) -> int:
-    """Return the permission bits: 0755 for directories and 0640 for files, or 0700 and 0600 if they are private.
+def mode_bits(path: str, directory: bool, writable: bool, group: Caller) -> int:
+    """Return the permission bits: 0755 for directories and 0640 for files, or 0700 and 0600 if `group` has no access.
 
     While the store is not writable, the write bits are cleared. The root directory always has 0755, as in pmxcfs.
+
+    group: the role of the file's group. It can never write, because the mount makes all changes with root's rights.
     """
     if not path:
         return 0o755
-    private = is_private(path)
+    private = not may_list(group, path)
     bits = (0o700 if private else 0o755) if directory else (0o600 if private else 0o640)
     return bits if writable else bits & ~0o222
 
 
 def may_list(caller: Caller, path: str) -> bool:
-    """Return True if the caller may see names and attributes. In private directories, only ADMIN may."""
-    return caller is Caller.ADMIN or not is_private(path)
+    """Return True if the caller may see an entry's name and attributes."""
+    if is_private(path):
+        return caller is Caller.ADMIN
+    return not is_key(path) or Caller.PROXY in caller
 
 
 def may_read(caller: Caller, path: str) -> bool:
-    """Return True if the caller may read a file's content. GROUP may read all files that are not private."""
-    return caller is Caller.ADMIN or (caller is Caller.GROUP and not is_private(path))
+    """Return True if the caller may read a file's content."""
+    return Caller.VIEWER in caller and may_list(caller, path)
 
 
-def may_change(caller: Caller, path: str, recursive: bool = False) -> bool:
-    """Return True if the caller may write, create, rename or delete an entry.
-
-    recursive: True if the change includes everything below the entry, some of which may be private.
-    """
-    return may_read(caller, path) and (caller is Caller.ADMIN or not (recursive and may_contain_private(path)))
+def may_change(caller: Caller, path: str) -> bool:
+    """Return True if the caller may write, create, rename or delete an entry, with everything below it."""
+    return caller is Caller.ADMIN or (Caller.GROUP in caller and not is_reserved(path))

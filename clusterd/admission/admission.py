@@ -28,11 +28,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from cfs.errors import Exists, NoSuchEntry
+from cfs.errors import Conflict, Exists, NoSuchEntry
+from cfs.tree.entries import Entry
 from cfs.tree.state import TreeState
 from clusterd.admission import checks, password, tokens
 from clusterd.admission.checks import Problem
-from clusterd.admission.password_check import NotAdmitted, PasswordCheck
+from clusterd.admission.join_password import JoinPassword
+from clusterd.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
 from clusterd.config import amend, device_section
 from clusterd.config.amend import NodeEntry
 from clusterd.config.draft import ConfigDraft
@@ -57,7 +59,6 @@ JOIN_DEADLINE = 60.0
 """Seconds within which an admitted host must get its vote."""
 CHECK_INTERVAL = 5.0
 """Seconds between checks for hosts that have missed JOIN_DEADLINE."""
-_USE_TOKEN = "use a one-time token (run `clusterctl join-token` on one of its nodes)"
 
 
 class Busy(Exists):
@@ -87,6 +88,11 @@ class Cluster(Protocol):
 
     @property
     def state(self) -> TreeState: ...
+    @property
+    def revision(self) -> int:
+        """The tree's revision, even while the tree is not readable."""
+        ...
+
     @property
     def cluster_key(self) -> bytes: ...
     async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
@@ -125,18 +131,32 @@ class Admission:
         self._wall = wall
         self._log = log
         self._passwords = passwords
+        self._password = JoinPassword(passwords, clock)
         self._since: dict[tuple[str, str], float] = {}  # (name, ticket) of a joining host -> when it was first seen
+        self._left: set[NodeId] = set()  # the nodes whose departure this one has logged
         self._changing = asyncio.Lock()  # a host cannot cancel its join while it is being admitted
+        self._voters = self._find_voters()
+        self._revoked_until = 0  # tokens up to this revision were known to a node that has been removed
+
+    def on_config_applied(self) -> None:
+        """Revoke all tokens if a node has been removed. Their files are deleted only a moment later."""
+        before, self._voters = self._voters, self._find_voters()
+        if before - self._cluster.config.transport.nodes.keys():
+            self._revoked_until = self._cluster.revision
+
+    def _find_voters(self) -> set[NodeId]:
+        return {node.id for node in self._cluster.config.transport.nodes.values() if node.votes}
 
     # -- requests of joining hosts ---------------------------------------------------------------------------
 
-    async def check(self, address: str, secret: str, host: JoiningHost) -> JoinCheck:
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> JoinCheck:
         """Return the cluster's properties and all problems that prevent the host from joining. Changes nothing.
 
         address: the address from which the host connected.
+        code:    from the second factor of `admin`, if the secret is the password.
         Raises NotAdmitted, NoQuorum.
         """
-        await self._authenticate(address, secret, host.name)
+        await self._authenticate(address, secret, code, host.name)
         self._check_quorum()
         config, cluster, before = self._cluster.config, self._cluster, self._unfinished(host.name)
         problems, warnings = checks.check_host(
@@ -160,13 +180,13 @@ class Admission:
             "warnings": warnings,
         }
 
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes) -> Probes:
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes:
         """Have every member measure its paths to the host.
 
         probe: the secret that probes to the host must contain. The host answers on the cluster's ports.
         Raises NotAdmitted.
         """
-        await self._authenticate(address, secret, host.name)
+        await self._authenticate(address, secret, code, host.name)
         links = self._cluster.config.transport.links
         targets: list[ProbeTarget] = [
             {"name": host.name, "address": ip, "port": links[link].port, "link": link}
@@ -176,7 +196,14 @@ class Admission:
         return {"probes": await self._cluster.measure(targets, probe)}
 
     async def admit(
-        self, address: str, secret: str, host: JoiningHost, ticket: str, by: str = "", force: bool = False
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
     ) -> Joined:
         """Add the host to the configuration, and return the files that it needs.
 
@@ -185,9 +212,14 @@ class Admission:
         Raises NotAdmitted, Busy, Refused with all problems, and the errors of a configuration change. After any error
         except OutcomeUnknown, the configuration is unchanged.
         """
-        token = await self._authenticate(address, secret, host.name)
+        token = await self._authenticate(address, secret, code, host.name)
         async with self._changing:
-            return await self._admit(address, token, host, ticket, by, force)
+            if token is None:
+                entry = self._cluster.state.get(password.PATH)
+                self._password.require_unfinished(host.name, b"" if entry is None else bytes(entry.data))
+            joined = await self._admit(address, token, host, ticket, by, force)
+            self._password.finish(host.name)
+            return joined
 
     async def _admit(
         self, address: str, token: str | None, host: JoiningHost, ticket: str, by: str, force: bool
@@ -213,7 +245,7 @@ class Admission:
             await self._remove_record(host.name)
             raise
         how = "with the cluster's password" if token is None else "with a one-time token"
-        cluster.write_log(f"{host.name} (id {node}) added from {address} {how}{f' by {by}' if by else ''}")
+        cluster.write_log(f"{host.name} (id {node}) added from {address} {how}{_reported(by)}")
         self._log.info(f"admission: {host.name} admitted as node {node} from {address}")
         return {
             "nodeid": node,
@@ -282,8 +314,9 @@ class Admission:
             if node in self._cluster.config.transport.nodes:
                 continue  # it has not left yet, or has failed to leave
             await self._cluster.change({}, [Part(op="rm", path=path)])
-            if node:
-                self._cluster.write_log(f"{name} (id {node}) left the cluster; requested by {by}")
+            if node in self._cluster.removed - self._left:  # any administrator can write such a file
+                self._left.add(node)
+                self._cluster.write_log(f"{name[:63]} (id {node}) left the cluster{_reported(by)}")
 
     async def _remove(self, name: str, why: str) -> bool:
         """Remove a host that has no vote, together with its join record.
@@ -313,7 +346,7 @@ class Admission:
 
     # -- the secret ------------------------------------------------------------------------------------------
 
-    async def _authenticate(self, address: str, secret: str, name: str) -> str | None:
+    async def _authenticate(self, address: str, secret: str, code: str, name: str) -> str | None:
         """Check a token or the password. Return the path of the token's file, or None for the password.
 
         name: the joining host. It may reuse its token until it becomes a node.
@@ -323,11 +356,8 @@ class Admission:
         state = self._cluster.state
         if tokens.is_token(secret):
             path = tokens.token_path(secret)
-            entry = state.get(path)
-            used = (self._record(name) or {}).get("token")
-            if used and used["path"] == path:
-                return path
-            if entry is not None and not tokens.expired(bytes(entry.data), self._wall()):
+            is_own = self._token_of(name) == path and not self._is_node(name)
+            if self._read_token(tokens.used_path(path) if is_own else path) is not None:
                 return path
             self._passwords.require_attempt(address)
             self._passwords.count_attempt(address)
@@ -337,15 +367,28 @@ class Admission:
             if entry is None:
                 raise NotAdmitted("this cluster has no password: run `clusterctl join-token` on one of its nodes")
             self._check_quorum()
-            if await self._passwords.is_password(address, secret, bytes(entry.data), _USE_TOKEN):
+            if await self._password.verify(address, name, bytes(entry.data), secret, code):
                 return None
             wrong = "wrong password: use the cluster's password (set by `clusterctl password`), not root's"
-        self._log.warning(f"admission: {address} refused: {wrong}")
+            wrong = WRONG_CODE if code else wrong
         raise NotAdmitted(
             f"{wrong}. Run `clusterctl join-token` on a member to create a new token"
             if tokens.is_token(secret)
             else wrong
         )
+
+    def _read_token(self, path: str) -> Entry | None:
+        """Return the file of a token, or None if the token has expired or was revoked."""
+        entry = self._cluster.state.get(path)
+        if entry is None or entry.revision <= self._revoked_until or tokens.expired(bytes(entry.data), self._wall()):
+            return None
+        return entry
+
+    def _token_of(self, name: str) -> str:
+        """Return the path of the token with which a host is joining, or "". It is in the tokens' folder."""
+        token = (self._record(name) or {}).get("token")
+        path = str(token.get("path")) if isinstance(token, dict) else ""
+        return path if path.rpartition("/")[0] == tokens.FOLDER else ""
 
     def _check_quorum(self) -> None:
         """Raise NoQuorum if this node cannot add nodes."""
@@ -395,11 +438,11 @@ class Admission:
         conditions, parts = dict[str, int](), [Part(op="mkdir", path=JOINING_FOLDER, parents=True)]
         kept = None
         if token is not None:
-            entry = self._cluster.state.get(token)
+            entry = self._read_token(token)
             if entry is None:
-                raise NotAdmitted("another host has just used this token")
+                raise NotAdmitted("another host has just used this token, or it was revoked")
             conditions[token], kept = entry.revision, {"path": token, "data": bytes(entry.data).decode()}
-            parts.append(Part(op="rm", path=token))
+            parts += [Part(op="rm", path=token), Part(op="put", path=tokens.used_path(token), data=bytes(entry.data))]
         record = {"identity": host.identity.hex(), "nodeid": node, "ticket": _digest(ticket), "token": kept}
         parts.append(Part(op="put", path=f"{JOINING_FOLDER}/{host.name}", data=json.dumps(record).encode() + b"\n"))
         credentials = self._cluster.state.get(DEVICE_CREDENTIALS)
@@ -410,16 +453,28 @@ class Admission:
         await self._cluster.change(conditions, parts)
 
     async def _remove_record(self, name: str, used: bool = False) -> None:
-        """Remove the record of a join. used: True if its token has been used up; otherwise, the token is restored."""
-        record = self._record(name)
-        if record is None:
+        """Remove the record of a join. used: True if its token has been used up; otherwise, a valid one is restored."""
+        if self._record(name) is None:
             return
-        parts = [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
-        if record["token"] and not used:
-            parts.append(Part(op="mkdir", path=tokens.FOLDER, parents=True))  # the folder may have been removed
-            parts.append(Part(op="put", path=record["token"]["path"], data=record["token"]["data"].encode()))
-        with contextlib.suppress(NoSuchEntry):  # the host removes the record too, at the end of its join
-            await self._cluster.change({}, parts)
+        conditions, parts = dict[str, int](), [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
+        token = self._token_of(name)
+        kept = self._cluster.state.get(tokens.used_path(token)) if token else None
+        if kept is not None:
+            conditions[kept.path] = kept.revision
+            parts.append(Part(op="rm", path=kept.path))
+            if not used and self._read_token(kept.path) is not None:
+                parts.append(Part(op="put", path=token, data=bytes(kept.data)))
+        try:
+            with contextlib.suppress(NoSuchEntry):  # the host removes the record too, at the end of its join
+                await self._cluster.change(conditions, parts)
+        except Conflict:  # the token has just been revoked
+            with contextlib.suppress(NoSuchEntry):
+                await self._cluster.change({}, parts[:1])
+
+
+def _reported(user: str) -> str:
+    """Return the end of an entry that names a user whom only the other host knows."""
+    return f"; the host reports the user {user}" if user else ""
 
 
 def _digest(ticket: str) -> str:

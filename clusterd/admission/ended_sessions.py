@@ -1,4 +1,4 @@
-"""Remembers which sessions of the web interface have ended by a logout, until their tickets expire.
+"""Remembers which sessions of the web interface have ended by a logout, until they would have expired.
 
 Each node publishes its list as a status value, and adds the lists of the others to its own. This needs no quorum. A
 node also keeps the list on its disk, so that a restart does not revive a session.
@@ -17,13 +17,13 @@ from typing import Any
 from cfs.node_status.service import ValueChanged
 from cfs.node_status.values import MAX_VALUE
 from clusterd.admission.member_query import INVALID, StatusValues
-from clusterd.admission.sessions import LIFETIME, start_of
+from clusterd.admission.sessions import MAX_AGE, start_of
 
 KEY = "clusterd/ended-sessions"
 """The status value with a node's list."""
 MAX_LISTED = 8
 """Sessions that are listed for each user."""
-_KEPT = LIFETIME + 600.0  # the clocks of the nodes may differ
+_KEPT = MAX_AGE + 600.0  # a node that is cut off renews tickets until then, and the clocks of the nodes may differ
 
 Ended = dict[str, dict[str, float]]
 """User -> session -> Unix time of its end. A name without a dash stands for all sessions that had begun by then."""

@@ -8,40 +8,34 @@ in memory, so they need neither a password nor quorum.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Protocol
 
 from cfs.node_status.service import ValueChanged
-from cfs.tree.state import TreeState
-from clusterd.admission import web_users
+from clusterd.admission import own_factor, session_keys, totp, web_users
 from clusterd.admission.ended_sessions import EndedSessions
 from clusterd.admission.password import no_password
-from clusterd.admission.password_check import NotAdmitted, PasswordCheck
-from clusterd.admission.sessions import LIFETIME, Ticket, issue_ticket
+from clusterd.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
+from clusterd.admission.session_keys import SessionKeys
+from clusterd.admission.sessions import LIFETIME, MAX_AGE, Ticket, issue_ticket, start_of
 from clusterd.admission.web_users import ADMIN, ApiToken
+from clusterd.control.requests import ChangeTotp
 from clusterd.control.responses.cluster import LoggedIn, LoggedOut, WebLink
 from clusterd.control.server.credentials import WebUser
 from transport.errors import Refused
 
 LINK_LIFETIME = 600.0
 """Seconds for which a one-time link is valid."""
+FINISH_WITHIN = 120.0
+"""Seconds for which a command stays valid after it has ended all sessions."""
 _MAX_LINKS = 16
 MAX_TOKEN_USES = 400
 """API tokens whose last use is published. More would not fit into a status value."""
 _USE_LINK = "run `clusterctl web` on a node for a link that works without a password"
 
 
-class Cluster(Protocol):
-    """The parts of a node that logins use. Implemented by clusterd/admission/node_adapter.py."""
-
-    @property
-    def state(self) -> TreeState:
-        """The current tree. Raises Refused while it is not readable."""
-        ...
-
-    def cluster_keys(self) -> Iterable[bytes]:
-        """Return the live cluster keys, the current one first. Removed nodes may still have the retired ones."""
-        ...
+class Cluster(session_keys.Cluster, own_factor.Cluster, Protocol):
+    """The parts of a node that logins use."""
 
 
 class Login:
@@ -56,6 +50,7 @@ class Login:
         self, cluster: Cluster, passwords: PasswordCheck, ended: EndedSessions, wall: Callable[[], float]
     ) -> None:
         self._cluster = cluster
+        self._keys = SessionKeys(cluster)
         self._passwords = passwords
         self._ended = ended
         self._wall = wall
@@ -84,7 +79,7 @@ class Login:
         self._token_uses[name] = int(now)
         if len(self._token_uses) > MAX_TOKEN_USES:
             del self._token_uses[next(iter(self._token_uses))]
-        return WebUser(name, token.role)
+        return WebUser(name, token.role, is_token=True)
 
     def encode_token_uses(self) -> bytes:
         """Encode this node's status value TOKEN_USES."""
@@ -95,11 +90,32 @@ class Login:
             return None
         file = self._read(web_users.user_path(ticket.user))
         role = web_users.user_role(ticket.user, file)
-        if role is None or not ticket.is_valid(self._cluster.cluster_keys(), file, self._wall()):
+        now = self._wall()
+        is_finishing = now - ticket.issued < FINISH_WITHIN and ticket.is_valid(self._keys.finishing, file, now)
+        if role is None or not (is_finishing or ticket.is_valid(self._keys.current(), file, now)):
+            return None
+        if file and self._was_rewritten(ticket, now):
             return None
         if self._ended.has_ended(ticket.user, ticket.session_name):
             return None
         return WebUser(ticket.user, role)
+
+    def _was_rewritten(self, ticket: Ticket, now: float) -> bool:
+        """Return True if the user's file is newer than the ticket: the user was removed, and the file put back."""
+        entry = self._cluster.state.get(web_users.user_path(ticket.user))
+        written = 0.0 if entry is None else entry.mtime / 1e9
+        return written <= now and ticket.was_issued_before(written)  # a wrong clock must not lock the user out
+
+    def extend(self, credential: str) -> str:
+        """Return a ticket that stays valid for FINISH_WITHIN if the keys change; "" for anything but a valid ticket.
+
+        It must not leave the daemon, because it could be renewed.
+        """
+        ticket = Ticket.parse(credential)
+        if ticket is None or self._user_of(ticket) is None:
+            return ""
+        file = self._read(web_users.user_path(ticket.user))
+        return issue_ticket(ticket.user, self._keys.finishing, file, self._wall(), ticket.session_name)
 
     def _require_tree(self) -> None:
         """Raise Refused while the tree is not readable, because then a valid secret looks like a wrong one."""
@@ -115,15 +131,16 @@ class Login:
 
     # -- logging in ------------------------------------------------------------------------------------------
 
-    async def log_in(self, address: str, user: str, secret: str) -> LoggedIn:
+    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> LoggedIn:
         """Return a session ticket for a user with the right password, or for the owner of a one-time link.
 
         address: the address from which the user connected.
         user:    the user's name; "" if the secret comes from a link.
+        code:    from the user's second factor, if they have one.
         Raises NotAdmitted, and Refused while passwords are not readable.
         """
         if not user:
-            expires = self._links.pop(web_users.secret_digest(secret), 0.0)
+            expires = self._links.pop(self._link_digest(secret), 0.0)
             if self._wall() < expires:
                 return self._issue(ADMIN, self._read(web_users.user_path(ADMIN)))
             self._passwords.require_attempt(address)
@@ -131,8 +148,8 @@ class Login:
             raise NotAdmitted("this link has been used or has expired: run `clusterctl web` again")
         self._require_tree()
         file = self._read(web_users.user_path(user)) if web_users.is_name(user) else b""
-        if not await self._passwords.is_password(address, secret, file or no_password(user), _USE_LINK):
-            raise NotAdmitted("wrong user name or password")
+        if not await self._passwords.verify(address, user, file or no_password(user), secret, code, _USE_LINK):
+            raise NotAdmitted(WRONG_CODE if code else "wrong user name or password, or a code is missing")
         return self._issue(user, file)
 
     def renew(self, ticket: str) -> LoggedIn:
@@ -141,6 +158,14 @@ class Login:
         if parsed is None or self._user_of(parsed) is None:
             raise NotAdmitted("the session has ended: log in again")
         return self._issue(parsed.user, self._read(web_users.user_path(parsed.user)), parsed.session_name)
+
+    async def change_totp(self, asked: ChangeTotp) -> LoggedIn:
+        """Enable or remove the second factor of a session's user. Only this session continues, with a new ticket."""
+        parsed = Ticket.parse(asked.ticket)
+        if parsed is None or self._user_of(parsed) is None:
+            raise NotAdmitted("the session has ended: log in again")
+        file = await own_factor.change_factor(self._cluster, self._passwords, parsed.user, asked, self._wall())
+        return self._issue(parsed.user, file, parsed.session_name)
 
     def log_out(self, ticket: str) -> LoggedOut:
         """End the session of a ticket on all connected nodes, with all its other tickets."""
@@ -151,8 +176,9 @@ class Login:
         return {"ended": True}
 
     def on_value_changed(self, event: ValueChanged) -> None:
-        """Read the list of ended sessions of another node."""
+        """Read the lists of ended sessions and used codes of another node."""
         self._ended.on_value_changed(event)
+        self._passwords.used.on_value_changed(event)
 
     def _issue(self, user: str, file: bytes, session: str = "") -> LoggedIn:
         """Return a new ticket.
@@ -162,9 +188,14 @@ class Login:
         """
         now = self._wall()
         role = web_users.user_role(user, file) or "viewer"
-        key = next(iter(self._cluster.cluster_keys()))
-        ticket = issue_ticket(user, key, file, now, session)
-        return {"ticket": ticket, "user": user, "role": role, "expires": now + LIFETIME}
+        ticket = issue_ticket(user, self._keys.current(), file, now, session)
+        expires = min(now + LIFETIME, start_of(session) + MAX_AGE) if session else now + LIFETIME
+        has_totp = totp.read_factor(file) is not None
+        return {"ticket": ticket, "user": user, "role": role, "expires": expires, "totp": has_totp}
+
+    def _link_digest(self, secret: str) -> str:
+        """Return the name under which a link is stored. It changes with the keys, so links end with the sessions."""
+        return web_users.secret_digest(f"{self._keys.local().hex()} {secret}")
 
     def create_link(self) -> WebLink:
         """Create a secret with which one browser can log in on this node as `admin`."""
@@ -173,5 +204,5 @@ class Login:
         while len(self._links) >= _MAX_LINKS:
             del self._links[next(iter(self._links))]
         secret = web_users.new_secret()
-        self._links[web_users.secret_digest(secret)] = now + LINK_LIFETIME
+        self._links[self._link_digest(secret)] = now + LINK_LIFETIME
         return {"secret": secret, "expires": now + LINK_LIFETIME}

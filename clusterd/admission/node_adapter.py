@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from cfs.tree.state import TreeState
@@ -44,7 +44,7 @@ def status_values(
 
 
 class NodeCluster:
-    """Implements `admission.Cluster` and `login.Cluster`.
+    """Implements `admission.Cluster` and `session_keys.Cluster`.
 
     keyring: the cluster keys, as in the authkey file.
     """
@@ -92,13 +92,16 @@ class NodeCluster:
         return self._node.replica.state
 
     @property
+    def revision(self) -> int:
+        return self._node.replica.state.revision
+
+    @property
     def cluster_key(self) -> bytes:
         return self._keyring.current.secret
 
-    def cluster_keys(self) -> Iterator[bytes]:
-        current = self._keyring.current
-        yield current.secret
-        yield from (key.secret for key in self._keyring.live() if key is not current)
+    @property
+    def is_key_exposed(self) -> bool:
+        return self._node.is_key_exposed
 
     async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
         return await self._measuring.from_all(targets, secret, MEASURED)

@@ -86,6 +86,7 @@ def was_checked(file: bytes) -> bool:
 def matches(password: str, file: bytes) -> bool:
     """Return True if the password matches the file. A damaged file matches no password.
 
+    Neither does a file with a second factor (totp.py). Use `PasswordCheck.verify` to let somebody in.
     This takes about 40 ms of CPU time, during which the GIL is released.
     """
     try:

@@ -1,24 +1,28 @@
-"""Checks passwords, and limits guesses: per address, and in the whole cluster.
+"""Checks a user's password together with their second factor, and limits guesses.
 
-An attacker may have many addresses and try all members. Therefore each node publishes its count of wrong passwords as a
-status value, and all connected nodes add up the counts. This works with and without quorum.
+`PasswordCheck.verify` is the only check of a password that arrives from the network. guesses.py explains who waits.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hmac
+import json
 import os
-from collections import OrderedDict
-from collections.abc import Callable
+from collections import Counter, OrderedDict
+from collections.abc import AsyncIterator, Callable
 
 from cfs.errors import Denied
-from clusterd.admission import password
-from clusterd.admission.member_query import StatusValues
-from clusterd.admission.rate_limit import FREE_FAILURES, Attempts, ClusterFailures
+from clusterd.admission import password, totp
+from clusterd.admission.guesses import FREE_ADDRESSES, Guesses, Table
+from clusterd.admission.known_addresses import KnownAddresses
+from clusterd.admission.rate_limit import FREE_FAILURES, Attempts, counted_address
+from clusterd.admission.used_codes import UsedCodes
 
-KEY = "clusterd/wrong-passwords"
-"""The status value with a node's ClusterFailures."""
+WRONG_CODE = "wrong password or code: a code works only once, and after many wrong ones you have to wait up to an hour"
+MAX_WAITING = 8
+"""Maximum number of passwords from one address that wait for their check."""
 _MAX_REFUSED = 1024
 """Maximum number of wrong passwords that are remembered."""
 
@@ -30,7 +34,6 @@ class NotAdmitted(Denied):
 class PasswordCheck:
     """Checks passwords on one node, for joining hosts and for users of the web interface.
 
-    values: this node's access to the status values.
     clock:  returns monotonic seconds.
     wall:   returns Unix time.
     report: adds an entry to the cluster log.
@@ -38,20 +41,25 @@ class PasswordCheck:
 
     def __init__(
         self,
-        values: StatusValues,
+        guesses: Guesses,
+        known: KnownAddresses,
+        used: UsedCodes,
         clock: Callable[[], float],
         wall: Callable[[], float],
         report: Callable[[str], None],
     ) -> None:
-        self._values = values
+        self.guesses = guesses
+        self.known = known
+        self.used = used
         self._clock = clock
         self._wall = wall
         self._report = report
         self._attempts = Attempts()
-        self._own = ClusterFailures()
         self._refused = OrderedDict[bytes, None]()  # digests of wrong passwords, which count only once
         self._digest_key = os.urandom(32)
         self._testing = asyncio.Lock()  # checking a password takes 40 ms of processor time
+        self._waiting = Counter[str]()  # address -> its passwords that wait or are being checked
+        self._turns: dict[str, asyncio.Lock] = {}
 
     def require_attempt(self, address: str) -> None:
         """Raise NotAdmitted for an address with too many recent failures."""
@@ -63,45 +71,82 @@ class PasswordCheck:
         """Count a wrong secret that cannot be guessed, such as a token."""
         self._attempts.failed(address, self._clock())
 
-    async def is_password(self, address: str, secret: str, file: bytes, instead: str) -> bool:
-        """Return True if the password matches. Count a wrong one for the address and for the whole cluster.
+    async def verify(self, address: str, user: str, file: bytes, secret: str, code: str, instead: str) -> bool:
+        """Return True if the password is right and, if the user has a second factor, the code is right and unused.
 
-        The cluster counts each wrong password only once, so a host that repeats one does not make others wait.
+        All failures look and count alike, so nobody learns that a password is right without its code. A repeated
+        failure counts only once, so a host that keeps sending an old password does not wait ever longer.
 
-        file:    the content of the password file.
+        file:    the content of the user's password file.
         instead: how to proceed without a password, for the error.
-        Raises NotAdmitted while this address or the cluster accepts no passwords.
+        Raises NotAdmitted while this address has to wait, and Refused if a member does not confirm the code.
         """
-        self.require_attempt(address)
-        async with self._testing:
-            self.require_attempt(address)  # other attempts from this address may have failed in the meantime
-            digest = hmac.digest(self._digest_key, file + secret.encode("utf-8", "surrogateescape"), "sha256")
-            if digest in self._refused:
-                self.count_attempt(address)
-                return False
-            wait = self._count().wait(self._wall())
-            if wait > 0:
-                raise NotAdmitted(f"too many wrong passwords in this cluster: wait {wait:.0f} s, or {instead}")
-            if await asyncio.get_running_loop().run_in_executor(None, password.matches, secret, file):
+        factor = totp.read_factor(file)
+        digest = hmac.digest(self._digest_key, file + json.dumps([secret, code]).encode(), "sha256")
+        self._require_guess(address, user, instead)
+        async with self._turn_of(address):
+            async with self._testing:
+                self._require_guess(address, user, instead)  # other attempts may have failed in the meantime
+                if digest in self._refused:
+                    self.count_attempt(address)
+                    return False
+                hashed = totp.password_part(file)
+                right = await asyncio.get_running_loop().run_in_executor(None, password.matches, secret, hashed)
+            if right and (factor is None or await self._use_code(address, user, factor, code)):
+                self.known.add(user, address)
                 return True
-            self._count_failure(address)
+            self._count_failure(address, user)
             self._refused[digest] = None
             if len(self._refused) > _MAX_REFUSED:
                 self._refused.popitem(last=False)
             return False
 
-    def _count(self) -> ClusterFailures:
-        """Return the wrong passwords on all connected nodes that still count."""
-        now, values = self._wall(), self._values
-        others = [values.get_value(node, KEY) for node in values.names() if node != values.me]
-        counts = [ClusterFailures.read(data, now) for data in (self._own.encode(), *others)]
-        return ClusterFailures(sum(one.failures for one in counts), max(one.time for one in counts))
+    @contextlib.asynccontextmanager
+    async def _turn_of(self, address: str) -> AsyncIterator[None]:
+        """Wait for the earlier passwords of this address, so that it takes only one place in the common queue."""
+        counted = counted_address(address)
+        if self._waiting[counted] >= MAX_WAITING:
+            raise NotAdmitted(f"too many passwords from {address} at once: try again")
+        self._waiting[counted] += 1
+        try:
+            async with self._turns.setdefault(counted, asyncio.Lock()):
+                yield
+        finally:
+            self._waiting[counted] -= 1
+            if not self._waiting[counted]:
+                del self._waiting[counted], self._turns[counted]
 
-    def _count_failure(self, address: str) -> None:
+    async def _use_code(self, address: str, user: str, factor: totp.Factor, code: str) -> bool:
+        """Return True if the code of a user with the right password is valid, and use it up."""
+        if not code or self.guesses.total("codes", user).wait(self._wall()) > 0:
+            return False
+        step = factor.find_step(code, self._wall())
+        if step is not None:
+            return await self.used.claim(user, step)
+        self.guesses.count("codes", user)
+        if self.guesses.total("codes", user).failures == FREE_FAILURES:
+            text = f"{FREE_FAILURES} wrong codes with the right password of {user}, the last from {address}"
+            self._report(f"{text}: check the clock of the user's device, or change the password")
+        return False
+
+    def _row_of(self, address: str, user: str) -> tuple[Table, str]:
+        """Return where the wrong passwords of this user from this address are counted."""
+        counted = counted_address(address)
+        return ("known", f"{user} from {counted}") if self.known.is_known(user, address) else ("addresses", counted)
+
+    def _require_guess(self, address: str, user: str, instead: str) -> None:
+        """Raise NotAdmitted if this address has to wait before it tries a password of this user."""
+        self.require_attempt(address)
+        table, name = self._row_of(address, user)
+        if (wait := self.guesses.total(table, name).wait(self._wall())) > 0:
+            raise NotAdmitted(f"too many wrong passwords from {address}: wait {max(wait, 1):.0f} s, or {instead}")
+        if table == "addresses" and (wait := self.guesses.common_wait()) > 0:
+            raise NotAdmitted(f"too many wrong passwords in this cluster: wait {max(wait, 1):.0f} s, or {instead}")
+
+    def _count_failure(self, address: str, user: str) -> None:
         self.count_attempt(address)
-        now = self._wall()
-        self._own = ClusterFailures(ClusterFailures.read(self._own.encode(), now).failures + 1, now)
-        self._values.set_value(KEY, self._own.encode())
-        if (count := self._count().failures) == FREE_FAILURES:
-            text = f"{count} wrong passwords, the last from {address}"
-            self._report(f"{text}: passwords are accepted less and less often; one-time tokens always work")
+        before = self.guesses.guessing_addresses().failures
+        self.guesses.count(*self._row_of(address, user))
+        if before < FREE_ADDRESSES <= self.guesses.guessing_addresses().failures:
+            text = f"wrong passwords from {FREE_ADDRESSES} addresses, the last from {address}"
+            self._report(f"{text}: new addresses have to wait longer and longer; one-time tokens always work")

@@ -1,18 +1,18 @@
-"""Limits wrong passwords and tokens per address on each member, and wrong passwords across the whole cluster.
+"""Limits wrong passwords and tokens per address on each member, and computes the waits after many wrong guesses.
 
 Each address may send five wrong secrets per minute. An IPv6 /64 network counts as one address, because a host can use
 any address in it. Invariant: at most MAX_ADDRESSES addresses are stored.
 
-The members also share the count of wrong passwords (password_check.py). After FREE_FAILURES, each further one doubles
-the wait before anyone can try another password, up to an hour. Each hour without a failure cancels one.
+The members also share counts of wrong guesses (guesses.py). After FREE_FAILURES, each further one doubles
+the wait before the next guess, up to an hour. Each hour without a failure cancels one.
 """
 
 from __future__ import annotations
 
+import hashlib
 import ipaddress
-import json
 from collections import OrderedDict, deque
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 FAILURES = 5
 WINDOW = 60.0
@@ -21,7 +21,7 @@ MAX_ADDRESSES = 1024
 OLD_FAILURES_PATH = "priv/join-failures"
 """The file in which older versions count wrong passwords."""
 FREE_FAILURES = 10
-"""Number of wrong passwords in the cluster before everyone has to wait."""
+"""Number of wrong guesses from which on the guesser has to wait."""
 MAX_WAIT = 3600.0
 """The longest wait after a wrong password, and the time without failures that cancels one, in seconds."""
 
@@ -57,31 +57,31 @@ def counted_network(address: str) -> str:
     return str(ip.supernet(new_prefix=24 if ip.version == 4 else 48))
 
 
-class ClusterFailures(NamedTuple):
-    """Wrong passwords: their number, and the Unix time of the last one. Nodes publish theirs as a JSON object."""
+def short_digest(name: str) -> str:
+    """Return the text of fixed length that stands for an address or a user in a status value."""
+    return hashlib.sha256(name.encode("utf-8", "replace")).hexdigest()[:16]
+
+
+def doubled_wait(doublings: int, since: float, now: float) -> float:
+    """Return what is left of a wait of one second that was doubled this often; 0 if `doublings` is negative."""
+    return 0.0 if doublings < 0 else max(0.0, since + min(MAX_WAIT, 2.0 ** min(doublings, 32)) - now)
+
+
+class Failures(NamedTuple):
+    """Wrong guesses: their number, and the Unix time of the last one."""
 
     failures: int = 0
     time: float = 0.0
 
-    @classmethod
-    def read(cls, data: bytes, now: float) -> ClusterFailures:
-        """Return the failures that still count. Damaged data, or data from the future, counts as empty."""
-        try:
-            fields: Any = json.loads(data)
-            failures, time = int(fields["failures"]), float(fields["time"])
-            forgiven = max(0, int((now - time) / MAX_WAIT))
-        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
-            return cls()
-        return cls(max(0, failures - forgiven), time) if time <= now + MAX_WAIT else cls()
-
-    def encode(self) -> bytes:
-        return json.dumps(self._asdict()).encode() + b"\n"
+    def left_at(self, now: float) -> Failures:
+        """Return the failures that still count. Those from the future do not."""
+        if not 0 < self.time <= now + MAX_WAIT:
+            return Failures()
+        return Failures(max(0, self.failures - max(0, int((now - self.time) / MAX_WAIT))), self.time)
 
     def wait(self, now: float) -> float:
-        """Return the number of seconds until the next password is accepted; 0 if it is accepted now."""
-        if self.failures < FREE_FAILURES:
-            return 0.0
-        return max(0.0, self.time + min(MAX_WAIT, 2.0 ** min(self.failures - FREE_FAILURES, 32)) - now)
+        """Return the number of seconds until the next guess is accepted; 0 if it is accepted now."""
+        return doubled_wait(self.failures - FREE_FAILURES, self.time, now)
 
 
 class Attempts:

@@ -1,8 +1,8 @@
 """Signs and checks session tickets, so that a user who has logged in on one node is logged in on all nodes.
 
 A ticket has the form `USER:ISSUED:SESSION:SIGNATURE`, with the time of issue in hexadecimal Unix seconds. The signing
-key is derived from the cluster key, which every node has on disk. Thus tickets remain valid without quorum and after
-restarts. The signature also covers the user's file, so a ticket ends when the user's password or role changes.
+key is derived from the cluster key (session_keys.py). Thus tickets remain valid without quorum and after restarts.
+The signature also covers the user's file, so a ticket ends when the user's password or role changes.
 
 Tickets are replaced while a session is in use. All tickets of a session contain its name `START-RANDOM`, so that a
 logout ends all of them (ended_sessions.py). Older versions issued tickets without this name. Each is a session of its
@@ -16,11 +16,12 @@ import hashlib
 import hmac
 import os
 import re
-from collections.abc import Iterable
 from typing import NamedTuple
 
 LIFETIME = 7200.0
 """Seconds for which a ticket is valid."""
+MAX_AGE = 12 * 3600.0
+"""Seconds after a login at which its session ends, however often its ticket was renewed."""
 _EARLY = 60.0
 """Maximum number of seconds by which the clock of the node that issued a ticket may be ahead."""
 _SIGNATURE = 18
@@ -59,13 +60,17 @@ class Ticket(NamedTuple):
         digest = hashlib.sha256(self.signature.encode("utf-8", "surrogateescape")).hexdigest()
         return self.session or f"{max(0, self.issued):x}-{digest[:16]}"
 
-    def is_valid(self, keys: Iterable[bytes], file: bytes, now: float) -> bool:
-        """Return True if the ticket was signed with one of the cluster keys, for this user file, and is still valid."""
-        if not -_EARLY <= now - self.issued < LIFETIME:
+    def was_issued_before(self, then: float) -> bool:
+        """Return True if the ticket was issued before this Unix time, even if the clocks of the nodes differ."""
+        return self.issued < then - _EARLY
+
+    def is_valid(self, key: bytes, file: bytes, now: float) -> bool:
+        """Return True if the ticket was signed with this key, for this user file, and is still valid."""
+        if not (-_EARLY <= now - self.issued < LIFETIME and -_EARLY <= now - start_of(self.session_name) < MAX_AGE):
             return False
         given = self.signature.encode("utf-8", "surrogateescape")
         name = f"{self.user}:{self.issued:x}:" + (f"{self.session}:" if self.session else "")
-        return any(hmac.compare_digest(given, _sign(key, name, file).encode()) for key in keys)
+        return hmac.compare_digest(given, _sign(key, name, file).encode())
 
 
 def start_of(session: str) -> int:
@@ -78,7 +83,7 @@ def start_of(session: str) -> int:
 def issue_ticket(user: str, key: bytes, file: bytes, now: float, session: str = "") -> str:
     """Return a new ticket.
 
-    key:     the cluster key.
+    key:     see session_keys.py.
     file:    the content of the user's file; b"" if there is none.
     session: the name of the session that continues; "" for a new one.
     """

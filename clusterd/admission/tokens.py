@@ -5,7 +5,8 @@ of the SHA-256 fingerprint of the web service's certificate. The fingerprint all
 cluster.
 
 For each token, the tree contains a JSON file `priv/join-token/DIGEST`: {"expires": Unix time, "by": creator}. The
-transaction that records a join removes the file.
+transaction that records a join renames the file to `DIGEST.used`. Its host can use it again until it is a node. Both
+kinds of file are in one folder, so that removing the folder revokes all tokens.
 """
 
 from __future__ import annotations
@@ -48,6 +49,11 @@ def fingerprint_part(fingerprint: str) -> str:
 def token_path(token: str) -> str:
     """Return the path of a token's file. It depends only on the secret, because the certificate may be renewed."""
     return f"{FOLDER}/{token_digest(token)}"
+
+
+def used_path(path: str) -> str:
+    """Return the path that a token's file has while its host is joining."""
+    return f"{FOLDER}/{path.rpartition('/')[2]}.used"
 
 
 def token_digest(token: str) -> str:

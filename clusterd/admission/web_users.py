@@ -26,6 +26,8 @@ from clusterd.control.server.credentials import Role
 ADMIN = "admin"
 FOLDER = "priv/web"
 USERS, TOKENS = f"{FOLDER}/users", f"{FOLDER}/tokens"
+SALT = f"{FOLDER}/session-salt"
+"""Random bytes on which the signatures of session tickets depend (session_keys.py)."""
 TOKEN_USES = "clusterd/token-uses"
 """The status value in which each node publishes when it has last accepted each API token: name -> Unix time."""
 ROLES: tuple[Role, ...] = ("viewer", "admin")

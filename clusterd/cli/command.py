@@ -34,8 +34,6 @@ class Option(NamedTuple):
     short:  one letter, for `-x`.
     many:   may be given more than once.
     hidden: omitted from `--help`, because another option's text covers it.
-    secret: the value is a secret, which other users could see on the command line. Such options exist only for old
-            scripts: completion does not offer them, and their values are hidden in the process list.
     """
 
     name: str
@@ -48,7 +46,6 @@ class Option(NamedTuple):
     convert: Callable[[str], Any] = str
     complete: str = ""
     hidden: bool = False
-    secret: bool = False
 
     @property
     def spelled(self) -> str:

@@ -148,7 +148,7 @@ def _candidates(before: list[str], last: str) -> Iterable[str] | None:
     if pending is not None:
         return _values(pending.complete, before, last)
     if last.startswith("-"):
-        return {f"--{option.name}" for option in options if not option.secret}
+        return {f"--{option.name}" for option in options}
     if command is None:
         depth = len(typed)
         return {

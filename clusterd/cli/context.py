@@ -98,8 +98,10 @@ class CommandContext:
         If the web service runs this command for a user, the client has only that user's permissions.
         """
         from clusterd.client import Client
+        from clusterd.setup.audit import find_origin
 
-        return Client(self.socket(), name="clusterctl", credential=os.environ.get("CLUSTERD_CREDENTIAL", ""))
+        credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
+        return Client(self.socket(), name="clusterctl", credential=credential, origin=find_origin())
 
     def daemon_rights(self) -> AbstractContextManager[None]:
         """Access files with the rights of the daemon's user inside the `with` block (clusterd/host/owner.py)."""

@@ -32,7 +32,6 @@ __all__ = [
     "GLOBAL_OPTIONS",
     "GROUPS",
     "GROUP_WORDS",
-    "SECRET_OPTIONS",
     "TOPICS",
     "Argument",
     "Command",
@@ -63,6 +62,7 @@ GROUPS = {
     "compat": "Run programs for corosync and pmxcfs",
     "user": "Manage the users of the web interface",
     "api-token": "Manage access to the HTTP API",
+    "certificate": "Use your own certificates for HTTPS",
     **{word: group.title for word, group in _ADDED.items()},
     "lab": "Run a test cluster of real daemons on this host, without root",
 }
@@ -70,7 +70,7 @@ GROUPS = {
 TOPICS = {
     "look": status.COMMANDS,
     "check": (*network.COMMANDS, *diagnose.COMMANDS),
-    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS),
+    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS, *web.CERTIFICATES),
     "change": (*config.COMMANDS, *qdevice.COMMANDS),
     "files": files.COMMANDS,
     "services": (*shared.COMMANDS, *web.COMMANDS, *(one for group in _ADDED.values() for one in group.commands)),
@@ -81,5 +81,4 @@ TOPICS = {
 
 COMMANDS = tuple(command for commands in TOPICS.values() for command in commands)
 BY_WORDS = {tuple(command.words.split()): command for command in COMMANDS}
-SECRET_OPTIONS = frozenset(f"--{o.name}" for command in COMMANDS for o in command.options if o.secret)
 GROUP_WORDS = tuple(dict.fromkeys(words[0] for words in BY_WORDS if len(words) > 1))

@@ -51,7 +51,7 @@ def _all() -> str:
             f"  {topic if first else '':<{_MARGIN - 2}}{row}"
             for first, row in zip((True, *[False] * 9), wrapped, strict=False)
         ]
-    lines += ["", "  For details, run: clusterctl COMMAND --help, or clusterctl help TOPIC", ""]
+    lines += ["  For details, run: clusterctl COMMAND --help, or clusterctl help TOPIC", ""]
     lines += _rows(_options(GLOBAL_OPTIONS[:-2]))
     lines += ["", "Exit status: 0 success, 1 failure, 2 usage or configuration error,"]
     lines += ["3 no daemon, 4 no quorum, 5 outcome unknown, 6 conflict, 7 not found, 8 denied,"]

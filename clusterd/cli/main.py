@@ -10,10 +10,9 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, NoReturn, cast
 
-from clusterd.cli.grammar import SECRET_OPTIONS
 from clusterd.cli.output import OutputLost, final_status, print_error, write
 from clusterd.cli.parse import Parsed, UsageProblem, parse
-from clusterd.cli.process import hide_values, run_and_exit
+from clusterd.cli.process import run_and_exit
 from clusterd.host import extensions
 
 if TYPE_CHECKING:
@@ -29,7 +28,6 @@ _UNCHANGED = ("NO_DAEMON", "NO_QUORUM", "TIMEOUT")  # errors that promise that n
 
 def run() -> NoReturn:
     """Run clusterctl as a process. This is the entry point of the installed command."""
-    hide_values(SECRET_OPTIONS)
     run_and_exit(main)
 
 

@@ -29,7 +29,7 @@ def write(text: str | bytes, streaming: bool = False) -> None:
             sys.stdout.flush()
             sys.stdout.buffer.write(text)
         else:
-            sys.stdout.write(text)
+            sys.stdout.write(for_terminal(text) if sys.stdout.isatty() else text)
         sys.stdout.flush()
     except BrokenPipeError:
         _discard_output()
@@ -109,6 +109,17 @@ def format_since(then: float | None) -> str:
 def printable(text: str) -> str:
     """Escape control characters, which a terminal would interpret."""
     return text.translate(_CONTROLS)
+
+
+def for_terminal(text: str) -> str:
+    """Escape all control characters except those for lines, styles and progress.
+
+    Any field of an answer may come from a lesser user, and other sequences can make a terminal type or copy text.
+    """
+    import re
+
+    kept = r"\x1b\[[0-9;]*m|\r\x1b\[2K|\r(?=\n|\Z)|[\n\t]"
+    return re.sub(rf"({kept})|[\x00-\x1f\x7f-\x9f]", lambda found: found[1] or printable(found[0]), text)
 
 
 def format_size(count: int) -> str:

@@ -6,6 +6,8 @@ from typing import Any, NamedTuple
 
 from clusterd.cli.grammar import BY_WORDS, COMMANDS, GLOBAL_OPTIONS, GROUP_WORDS, Argument, Command, Option
 
+_SECRETS = ("--token", "--code", "--password", "--passphrase")
+
 
 class UsageProblem(Exception):  # noqa: N818  its text is printed for the user
     """Raised for an invalid command line.
@@ -104,9 +106,11 @@ def _split(rest: list[str], known: tuple[Option, ...], where: str) -> tuple[dict
             continue
         name, equals, value = word.partition("=")
         option = long.get(name) or short.get(word)
+        if option is None and name in _SECRETS and f"{name}-file" in long:
+            text = f"{name} is refused, because all users of this host can read command lines"
+            raise _problem(f"{text}: use {name}-file FILE, or `{name}-file -` for stdin", where)
         if option is None:
-            offered = [spelled for spelled, each in (*long.items(), *short.items()) if not each.secret]
-            raise _problem(f"unknown option: {name}{_suggestion(name, offered)}", where)
+            raise _problem(f"unknown option: {name}{_suggestion(name, [*long, *short])}", where)
         if not option.metavar:
             if equals:
                 raise _problem(f"{name} does not take a value", where)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NoReturn, cast
 
 if TYPE_CHECKING:
     import io
-    from collections.abc import Callable, Set
+    from collections.abc import Callable
 
 
 def run_and_exit(main: Callable[[], int]) -> NoReturn:
@@ -26,33 +26,6 @@ def run_and_exit(main: Callable[[], int]) -> NoReturn:
         with contextlib.suppress(OSError):
             stream.flush()
     os._exit(status)
-
-
-def hide_values(options: Set[str]) -> None:
-    """Overwrite the values of these options in this process's command line, which all users can read with `ps`.
-
-    options: names such as `--token`.
-    """
-    if options.isdisjoint(word.partition("=")[0] for word in sys.argv):
-        return
-    from clusterd.host.process_stat import read_stat
-
-    with contextlib.suppress(OSError, ValueError, IndexError):
-        begin, end = read_stat("self").arguments
-        with open("/proc/self/mem", "r+b", buffering=0) as memory:
-            memory.seek(begin)
-            words = memory.read(end - begin).split(b"\0")
-            secret = False  # True if this word is the value of the previous one
-            for place, word in enumerate(words):
-                name, equals, value = word.partition(b"=")
-                if secret:
-                    words[place] = b"x" * len(word)
-                    secret = False
-                elif os.fsdecode(name) in options:
-                    words[place] = name + equals + b"x" * len(value)
-                    secret = not equals
-            memory.seek(begin)
-            memory.write(b"\0".join(words))
 
 
 def _repair_standard_streams() -> None:

@@ -28,11 +28,13 @@ class AsyncCalls:
         timeout: float = DEFAULT_TIMEOUT,
         name: str = "client",
         credential: str = "",
+        origin: str = "",
     ) -> None:
         self.path = path
         self.timeout = timeout
         self.name = name
         self.credential = credential
+        self.origin = origin
         self._connection: AsyncConnection | None = None
         self._unused_id = ""  # the latest operation id, until it is sent
         self._connecting = asyncio.Lock()
@@ -71,7 +73,9 @@ class AsyncCalls:
     async def _connect(self) -> AsyncConnection:
         async with self._connecting:
             if self._connection is None or self._connection.is_dead():
-                self._connection = await AsyncConnection.open(self.path, self.name, self.timeout, self.credential)
+                self._connection = await AsyncConnection.open(
+                    self.path, self.name, self.timeout, self.credential, self.origin
+                )
             return self._connection
 
     async def _query(
@@ -175,7 +179,7 @@ class AsyncCalls:
         limit:    returns the seconds within which the next event must arrive, or None.
         Raises Missed, NoDaemon, Timeout after `limit`, or the daemon's error if it refuses the subscription.
         """
-        connection = await AsyncConnection.open(self.path, self.name, self.timeout, self.credential)
+        connection = await AsyncConnection.open(self.path, self.name, self.timeout, self.credential, self.origin)
         subscribed = False
         try:
             ident = await connection.request(operation, arguments, time.monotonic() + self.timeout)

@@ -35,15 +35,17 @@ class AsyncConnection:
         self._dispatching: asyncio.Task[None] | None = None
 
     @classmethod
-    async def open(cls, path: str, name: str, timeout: float, credential: str = "") -> AsyncConnection:
+    async def open(
+        cls, path: str, name: str, timeout: float, credential: str = "", origin: str = ""
+    ) -> AsyncConnection:
         """Connect and exchange greetings. Raises NoDaemon, or the daemon's error if it refuses this client.
 
-        credential: see `AsyncClient`.
+        credential, origin: see `AsyncClient`.
         """
         try:
             sock = await _connect(path, timeout)
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # refused: the reason can still be read
-                sock.sendall(ClientProtocol().hello(name, credential))
+                sock.sendall(ClientProtocol().hello(name, credential, origin))
             connection = cls(sock, *await asyncio.open_unix_connection(sock=sock))
         except OSError as error:
             raise protocol.connection_error(path, error, timeout) from None

@@ -27,11 +27,13 @@ class Calls:
         timeout: float = DEFAULT_TIMEOUT,
         name: str = "client",
         credential: str = "",
+        origin: str = "",
     ) -> None:
         self.path = path
         self.timeout = timeout
         self.name = name
         self.credential = credential
+        self.origin = origin
         self._connection: Connection | None = None
         self._unused_id = ""  # the latest operation id, until it is sent
         self._connecting = contextlib.nullcontext()
@@ -70,7 +72,7 @@ class Calls:
     def _connect(self) -> Connection:
         with self._connecting:
             if self._connection is None or self._connection.is_dead():
-                self._connection = Connection.open(self.path, self.name, self.timeout, self.credential)
+                self._connection = Connection.open(self.path, self.name, self.timeout, self.credential, self.origin)
             return self._connection
 
     def _query(self, operation: str, arguments: Mapping[str, Any] | None = None, timeout: float | None = None) -> Any:
@@ -170,7 +172,7 @@ class Calls:
         limit:    returns the seconds within which the next event must arrive, or None.
         Raises Missed, NoDaemon, Timeout after `limit`, or the daemon's error if it refuses the subscription.
         """
-        connection = Connection.open(self.path, self.name, self.timeout, self.credential)
+        connection = Connection.open(self.path, self.name, self.timeout, self.credential, self.origin)
         subscribed = False
         try:
             ident = connection.request(operation, arguments, time.monotonic() + self.timeout)

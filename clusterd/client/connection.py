@@ -28,10 +28,10 @@ class Connection:
         self._sock = sock
 
     @classmethod
-    def open(cls, path: str, name: str, timeout: float, credential: str = "") -> Connection:
+    def open(cls, path: str, name: str, timeout: float, credential: str = "", origin: str = "") -> Connection:
         """Connect and exchange greetings. Raises NoDaemon, or the daemon's error if it refuses this client.
 
-        credential: see `AsyncClient`.
+        credential, origin: see `AsyncClient`.
         """
         try:
             connection = cls(connect(path, timeout))
@@ -39,7 +39,7 @@ class Connection:
             raise protocol.connection_error(path, error, timeout) from None
         try:
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # refused: the reason can still be read
-                connection._sock.sendall(connection._protocol.hello(name, credential))
+                connection._sock.sendall(connection._protocol.hello(name, credential, origin))
             connection.hello = Hello(connection.receive(time.monotonic() + timeout), time.monotonic(), credential)
             connection._protocol.piece_bytes = connection.hello.piece_bytes
         except OSError as error:

@@ -92,7 +92,9 @@ class Lease(Grant):
         self.release()
         self._lost, self.token, self.before = "", 0, 0
         client = self._client
-        connection = self._connection = Connection.open(client.path, client.name, client.timeout, client.credential)
+        connection = self._connection = Connection.open(
+            client.path, client.name, client.timeout, client.credential, client.origin
+        )
         seconds, start, confirmed = patience(self._wait), time.monotonic(), False
         deadline = None if seconds is None else start + seconds
         first = start + min(client.timeout, seconds or client.timeout)

@@ -151,9 +151,9 @@ class ClientProtocol:
         self._next = 0
         self.piece_bytes = 0
 
-    def hello(self, client: str, credential: str = "") -> bytes:
-        """Return the greeting. credential: see `AsyncClient`."""
-        given = {"credential": credential} if credential else {}
+    def hello(self, client: str, credential: str = "", origin: str = "") -> bytes:
+        """Return the greeting. credential, origin: see `AsyncClient`."""
+        given = {key: value for key, value in (("credential", credential), ("origin", origin)) if value}
         return frames.pack({"hello": PROTOCOL, "client": client, **given})
 
     def request(self, operation: str, arguments: Mapping[str, Any]) -> tuple[int, bytes]:
@@ -213,8 +213,10 @@ def result_of(message: Mapping[str, Any]) -> Any:
 
 
 def event_of(message: Mapping[str, Any], node: int) -> Mapping[str, Any]:
-    """Return the event in a subscription's message. Raises Missed, or NoDaemon at the end of the subscription."""
+    """Return the event in a subscription's message. Raises Missed, or at its end Denied or NoDaemon."""
     event = message.get("event")
+    if isinstance(reason := message.get("end"), dict):
+        raise from_wire(reason)
     if not isinstance(event, dict):
         raise NoDaemon("the daemon ended the subscription", "", node)
     if event.get("slow"):

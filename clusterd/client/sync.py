@@ -45,6 +45,7 @@ class Client(Calls):
     name:       the program's name, sent to the daemon.
     credential: a session ticket or API token of a user for whom this program acts, with that user's permissions; "" if
                 it acts for itself.
+    origin:     that user's address or the login behind sudo, for the record. Believed only from root and the services.
     Every method may raise a ClientError. NoDaemon means that nothing was changed. See errors.py for the other errors.
     """
 
@@ -140,7 +141,7 @@ class Client(Calls):
     def recover(self, seen: recovery_types.Recovery, who: str = "", timeout: float = 120.0) -> recovery_types.Recovered:
         """Continue permanently with only the members and the tree in `seen`, the result of `recovery`.
 
-        who: the administrator's name, for the cluster log.
+        who: used only by daemons of 0.3.0, for the cluster log. Later ones identify the caller.
         """
         arguments = {"members": seen["members"], "revision": seen["revision"], "who": who}
         return cast("recovery_types.Recovered", self._change("recover", arguments, timeout))
@@ -394,23 +395,35 @@ class Client(Calls):
 
     # users of the web interface
 
-    def log_in(self, address: str, user: str, secret: str) -> cluster.LoggedIn:
+    def log_in(self, address: str, user: str, secret: str, code: str = "") -> cluster.LoggedIn:
         """Return a session ticket. Only the web service and administrators may call this.
 
         address: the address from which the user connected.
         user:    the user's name, or "" if the secret comes from a one-time link.
+        code:    from the user's second factor, if they have one.
         Raises Denied for a wrong secret, or after too many of them.
         """
-        arguments = {"address": address, "user": user, "secret": secret}
+        arguments = {"address": address, "user": user, "secret": secret, **({"code": code} if code else {})}
         return cast("cluster.LoggedIn", self._query("web_login", arguments))
+
+    def change_totp(self, address: str, ticket: str, secret: str, code: str, key: str) -> cluster.LoggedIn:
+        """Enable or remove the second factor of a session's user, and return the session's new ticket.
+
+        secret: the user's password.
+        code:   of the new factor or, for a removal, of the present one.
+        key:    of the new factor, in base32; "" to remove the present one.
+        """
+        arguments = {"address": address, "ticket": ticket, "secret": secret, "code": code, "key": key}
+        return cast("cluster.LoggedIn", self._change("web_totp", arguments, CHANGE_TIMEOUT))
 
     def renew_session(self, ticket: str) -> cluster.LoggedIn:
         """Return a new ticket for a session that is still valid. Raises Denied for any other ticket."""
         return cast("cluster.LoggedIn", self._query("web_renew", {"ticket": ticket}))
 
-    def end_session(self, ticket: str) -> cluster.LoggedOut:
-        """End the session of a ticket on all connected nodes."""
-        return cast("cluster.LoggedOut", self._query("web_logout", {"ticket": ticket}))
+    def end_session(self, ticket: str, address: str = "") -> cluster.LoggedOut:
+        """End the session of a ticket on all connected nodes. address: the browser's, for the record."""
+        arguments = {"ticket": ticket, "address": address} if address else {"ticket": ticket}
+        return cast("cluster.LoggedOut", self._query("web_logout", arguments))
 
     def create_web_link(self) -> cluster.WebLink:
         """Return the secret of a one-time link, with which one browser can log in on this node as administrator."""
@@ -438,9 +451,9 @@ class Client(Calls):
         return cast("responses.StatusValues", self._query("value_list", {"key": key}))
 
     def write_log(
-        self, text: str, *, tag: str = "clusterd", user: str = "root", priority: int = 6, timeout: float = WRITE_TIMEOUT
+        self, text: str, *, tag: str = "note", user: str = "root", priority: int = 6, timeout: float = WRITE_TIMEOUT
     ) -> responses.LogWritten:
-        """Add a line to the cluster log, truncated to 4096 bytes.
+        """Add a note to the cluster log. Only root and the daemon's user can choose `user` (docs/security.md).
 
         priority: 0 (emergency) to 7 (debug).
         """

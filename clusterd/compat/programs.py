@@ -14,9 +14,12 @@ from importlib import import_module
 
 from clusterd.compat.fencing import FencingPrograms
 from clusterd.compat.ipc.connection import Connection
-from clusterd.compat.service import Credentials, EventObserver, IpcService, RingObserver
+from clusterd.compat.service import Client, Credentials, EventObserver, IpcService, RingObserver
 from clusterd.compat.table import SERVICES
+from clusterd.control.log_kinds import Topic
+from clusterd.control.reserved_names import is_own_group, is_reserved_group
 from clusterd.control.responses.programs import Programs
+from clusterd.control.server.credentials import Authority, Peer
 from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
@@ -63,6 +66,9 @@ class CompatServices:
 
     services:    name -> service. All services of corosync are created together, in the order of the table.
     allows:      returns True if the keys `uidgid.*` let a program use corosync's services. Set by the service cmap.
+    trusts:      returns True if root has admitted a program on this host. Set by the service cmap.
+    authority:   the rights of local users. Set by the daemon.
+    record:      adds an entry to the record. Set by the daemon.
     change_votes: sets a node's votes as `clusterctl set-votes` does. Raises ClusterError. Set by the daemon.
     connections: open connections, in the order in which they were opened. The values have no meaning.
     closed:      name of a service -> the number of its closed connections.
@@ -76,6 +82,9 @@ class CompatServices:
         self.log = log
         self.services: dict[str, IpcService] = {}
         self.allows: Callable[[Credentials], bool] = lambda credentials: False
+        self.trusts: Callable[[Credentials], bool] = lambda credentials: False
+        self.authority = Authority()
+        self.record: Callable[[Peer, Topic, str], None] = lambda caller, topic, text: None
         self.change_votes: Callable[[int, int], Awaitable[None]]
         self.connections: dict[Connection, None] = {}
         self.closed: Counter[str] = Counter()
@@ -133,6 +142,25 @@ class CompatServices:
         if credentials.uid != 0 and credentials.gid != 0 and not self.allows(credentials):
             return errno.EACCES
         return 0 if self.in_ring else errno.EAGAIN
+
+    def may_control(self, credentials: Credentials) -> bool:
+        """Return True if a program may change votes and keys, reload the configuration and stop nodes.
+
+        Users whom only corosync.conf admits may not, as on the local socket.
+        """
+        return credentials.uid == 0 or credentials.gid == 0 or self.trusts(credentials)
+
+    def record_change(self, client: Client, text: str) -> None:
+        """Record what a program has changed. text: starts with a verb in the past tense."""
+        found = client.credentials
+        self.record(Peer(found.pid, found.uid, found.gid), "change", f"{text}, with {client.name}")
+
+    def may_join(self, credentials: Credentials, group: bytes) -> bool:
+        """Return True if a program may join a process group."""
+        name = group.decode(errors="replace")
+        if is_own_group(name):
+            return credentials.uid in (0, self.authority.uid)
+        return not is_reserved_group(name) or self.may_control(credentials)
 
     def load(self, program: str) -> None:
         """Import the modules of a program in the table. May run in another thread. May raise anything."""

@@ -24,6 +24,10 @@ class ConfigRefused(Refused):
         self.problems = problems
 
 
+class CodeRequired(cfs.Denied):
+    """Raised if the cluster's password is sent without the code of its second factor."""
+
+
 class SentInPart(OutcomeUnknown):
     """Raised if the ring accepted only the first `sent` messages of a request. The others will not be sent."""
 
@@ -100,6 +104,8 @@ def describe(error: BaseException, node: int | None) -> dict[str, Any]:
         answer["sent"] = error.sent
     if isinstance(error, cfs.StagingGone):  # clients handle errors with a `reason` automatically
         answer["reason"] = "staging_gone"
+    if isinstance(error, CodeRequired):
+        answer["reason"] = "code_required"
     if isinstance(error, cfs.Expired):
         answer["reason"] = "stale" if error.never else "expired"
     if isinstance(error, ConfigRefused):

@@ -7,7 +7,8 @@ the message. The client sends the first message. The messages are:
     hello        {"hello": 1, "client": str}, answered by {"hello": 1, "version", "node": {"id", "name"}, "cluster",
                  "may": ["read", "write", "lab" or "web"], "max_file_bytes", "log_index", "piece_bytes"}; with
                  "error" if the server closes the connection. To act for a user of the web interface, the client adds
-                 "credential", a session ticket or API token; the server then adds "user": {"name", "role"}
+                 "credential", a session ticket or API token; the server then adds "user": {"name", "role"}.
+                 "origin" is that user's address, or root's login, for the record (`Authority.with_origin`)
     piece        {"piece": bytes} of a file's content, right before its request (fs_put, fs_cas, or fs_transaction with
                  a single put), in which `data` is null. All pieces but the last have `piece_bytes` bytes
     request      {"id": int, "op": str, "args": {...}}        cancel   {"cancel": id}

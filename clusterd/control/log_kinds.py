@@ -9,19 +9,31 @@ LogKind = Literal["membership", "quorum", "link", "store", "admin", "program"]
 
 membership, quorum: nodes that joined or left, and whether they may act. One node reports for all members.
 link, store:        a node's own links and its own copy of the tree.
-admin:              changes by administrators.
+admin:              the record (clusterd/handlers/record.py), and the notes of clusterd's own programs.
 program:            entries of all other programs.
 """
 KINDS: Final[tuple[LogKind, ...]] = get_args(LogKind)
 EVENTS: Final = tuple(kind for kind in KINDS if kind != "program")
 """The kinds that concern the cluster itself."""
+Topic = Literal["change", "file", "read", "login", "refused", "summary", "note"]
+"""The subject of an entry in the record. change: an administrative one. file: an ordinary one."""
+TOPIC_TAGS: Final[dict[Topic, str]] = {
+    "change": "clusterd",
+    "file": "clusterd/file",
+    "read": "clusterd/read",
+    "login": "clusterd/login",
+    "refused": "clusterd/refused",
+    "summary": "clusterd/summary",
+}
 _TAGS: Final[dict[str, LogKind]] = {
+    **dict.fromkeys(TOPIC_TAGS.values(), "admin"),
     "clusterd/membership": "membership",
     "clusterd/quorum": "quorum",
     "clusterd/link": "link",
     "clusterd/store": "store",
     "clusterctl": "admin",
-    "clusterd": "admin",
+    "clusterd-guests": "admin",
+    "clusterd-terminal": "admin",
     "recover": "admin",
 }
 
@@ -29,6 +41,11 @@ _TAGS: Final[dict[str, LogKind]] = {
 def tag_of(kind: LogKind) -> str:
     """Return the tag of the daemon's own entries of this kind: `clusterd/membership`, for example."""
     return "clusterd" if kind == "admin" else f"clusterd/{kind}"
+
+
+def is_daemon_tag(tag: str) -> bool:
+    """Return True for the tags that only the daemon's own entries have."""
+    return tag.partition("/")[0] in ("clusterd", "recover")
 
 
 def kind_of(tag: str) -> LogKind:

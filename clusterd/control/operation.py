@@ -14,11 +14,14 @@ Permission = Literal["read", "group", "write", "owner", "web", "lab"]
 """The users who may call an operation.
 
 read:  every local user.
-write: root, the daemon's user and members of its group.
-group: the same users as `write`, for operations that change nothing.
+group: those who may read files, including viewers. For operations that change nothing.
+write: root, the daemon's user and members of its group. The request lists what it changes, because the group may not
+       change anything that is reserved.
 owner: root and the daemon's user.
-web:   the same users as `write`, and the web service, which forwards requests from joining hosts.
-lab:   the same users as `write`, if the daemon runs with --lab.
+web:   the same users as `owner`, and the web service, which forwards requests from the network.
+lab:   the same users as `owner`, if the daemon runs with --lab.
+
+Administrators of the web interface have the rights of the daemon's user. Each operation has a row in docs/security.md.
 """
 
 

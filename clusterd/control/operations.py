@@ -49,7 +49,7 @@ QDEVICE = Operation(
     summary="Return the state of the quorum device.",
 )
 PROGRAMS = Operation("programs", "read", ask.NoArguments, programs.Programs)
-QDEVICE_CHECK = Operation("qdevice_check", "write", ask.DeviceCheck, device.ArbiterPaths)
+QDEVICE_CHECK = Operation("qdevice_check", "owner", ask.DeviceCheck, device.ArbiterPaths)
 LINKS = Operation(
     "links",
     "read",
@@ -88,7 +88,7 @@ PAST_EVENTS = Operation(
 # Cluster changes
 EXPECTED = Operation(
     "expected",
-    "write",
+    "owner",
     ask.Expected,
     status.Quorum,
     http="PUT /expected",
@@ -104,7 +104,7 @@ CONFIG_TEXT = Operation(
 )
 RELOAD = Operation(
     "reload",
-    "write",
+    "owner",
     ask.ClusterChange,
     cluster.Reloaded,
     http="POST /config/reload",
@@ -112,7 +112,7 @@ RELOAD = Operation(
 )
 CONFIGURE = Operation(
     "configure",
-    "write",
+    "owner",
     ask.Configure,
     cluster.Reloaded,
     http="PUT /config",
@@ -128,7 +128,7 @@ CONFIG_CONFIRMED = Operation(
 )
 CONFIG_BACK = Operation(
     "config_back",
-    "write",
+    "owner",
     ask.ClusterChange,
     cluster.Reloaded,
     http="POST /config/undo",
@@ -142,11 +142,11 @@ RECOVERY = Operation(
     http="GET /recovery",
     summary="Return what remains of a cluster that has lost its majority.",
 )
-RECOVER = Operation("recover", "write", ask.Recover, recovery.Recovered)
+RECOVER = Operation("recover", "owner", ask.Recover, recovery.Recovered)
 VERIFY_STORE = Operation("verify_store", "write", ask.NoArguments, status.Verification)
 KEY_ROTATE = Operation(
     "key_rotate",
-    "write",
+    "owner",
     ask.ClusterChange,
     cluster.Reloaded,
     http="POST /key/rotate",
@@ -269,7 +269,7 @@ VALUE_LIST = Operation(
     summary="List the status values that all nodes have set for a key.",
 )
 LOG_WRITE = Operation(
-    "log_write", "write", ask.WriteLog, status.LogWritten, http="POST /log", summary="Add an entry to the cluster log."
+    "log_write", "write", ask.WriteLog, status.LogWritten, http="POST /log", summary="Add a note to the cluster log."
 )
 LOG_READ = Operation(
     "log_read",
@@ -315,7 +315,8 @@ WEB_IDENTITY = Operation("web_identity", "web", ask.NoArguments, cluster.WebIden
 # Users of the web interface
 WEB_LOGIN = Operation("web_login", "web", ask.LogIn, cluster.LoggedIn)
 WEB_RENEW = Operation("web_renew", "web", ask.RenewTicket, cluster.LoggedIn)
-WEB_LOGOUT = Operation("web_logout", "web", ask.RenewTicket, cluster.LoggedOut)
+WEB_LOGOUT = Operation("web_logout", "web", ask.LogOut, cluster.LoggedOut)
+WEB_TOTP = Operation("web_totp", "web", ask.ChangeTotp, cluster.LoggedIn)
 WEB_LINK = Operation("web_link", "owner", ask.NoArguments, cluster.WebLink)
 
 # Networks
@@ -328,13 +329,13 @@ PORTS = Operation(
     summary="List the addresses at which the node receives datagrams from the others.",
 )
 PROBE_MEMBERS = Operation("probe_members", "write", ask.ProbeMembers, network.Probes)
-PROBE = Operation("probe", "write", ask.Probe, network.Probes)
-PROBE_LISTEN = Operation("probe_listen", "write", ask.ProbeListen, network.ProbesHeard)
+PROBE = Operation("probe", "owner", ask.Probe, network.Probes)
+PROBE_LISTEN = Operation("probe_listen", "owner", ask.ProbeListen, network.ProbesHeard)
 
 # The daemon itself
 DEBUG = Operation(
     "debug",
-    "write",
+    "owner",
     ask.SetDebug,
     status.Debug,
     http="PUT /debug",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
@@ -15,10 +14,12 @@ from cfs.node_status.special_files import LINKS, SPECIAL_FILES
 from cfs.tree.chunked_bytes import ChunkedBytes
 from cfs.tree.leases import lease_name
 from cfs.tree.operations import MAX_PARTS, MAX_TIME
+from cfs.tree.paths import normalize
 from cfs.tree.permissions import may_contain_private
 from clusterd.config.values import is_address, parse_ip
 from clusterd.control.codes import CHANGE_TIMEOUT, CONFIRM_TIMEOUT, KEPT_EVENTS, MAX_GROUP_NAME, MAX_MESSAGES
 from clusterd.control.log_kinds import KINDS, LogKind
+from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease, is_reserved_value
 from transport.groups import MAX_MESSAGE
 from transport.ids import MAX_LINKS, MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
 from transport.probe.prober import MAX_SECONDS as MAX_PROBED
@@ -26,23 +27,14 @@ from transport.probe.prober import MAX_SECONDS as MAX_PROBED
 MAX_TIMEOUT = 3600.0
 MAX_CONFIG = 256 * 1024
 MAX_SECRET = 512  # characters; a password has at most 128
+MAX_CODE = 16  # characters; a code has 6 digits, and perhaps spaces
+TOTP_KEY = "^([A-Z2-7]{32})?$"
 NODE_NAME = "^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$"
 MAX_PAGE = 1000
 MAX_CUTS = 32 * 31 * MAX_LINKS  # a lab has at most 32 nodes
 MAX_ENTRIES = 1000
 MAX_FOLLOWED = 200
 MAX_TIMESTAMP = 1e11  # seconds; the year 5138
-_UNUSUAL = re.compile(r"(^|/)(\.|/|$)|\0").search
-
-
-def normalize(path: str) -> str:
-    """Remove leading, trailing and repeated slashes from a path. Raises ValueError for `.`, `..` and NUL."""
-    if not _UNUSUAL(path):
-        return path
-    parts = [part for part in path.split("/") if part]
-    if any(part in (".", "..") or "\0" in part for part in parts):
-        raise ValueError("`.`, `..` and NUL are not allowed in a path")
-    return "/".join(parts)
 
 
 def _not_root(path: str) -> str:
@@ -96,6 +88,14 @@ class Request(BaseModel):
         """Return the files whose content the client requests."""
         return ()
 
+    def changed(self) -> tuple[str, ...]:
+        """Return the entries that this request changes, each with everything below it."""
+        return ()
+
+    def reserved_name(self) -> str:
+        """Return the reserved lock, process group or status value that this request uses, or ""."""
+        return ""
+
     def patience(self) -> float | None:
         """Return the number of seconds after which the server aborts the request; None if it never does."""
         seconds: float | None = getattr(self, "timeout", None)
@@ -145,6 +145,7 @@ class JoinCheck(Request):
 
     address: the address from which the host connected.
     secret:  a one-time token or the cluster's password.
+    code:    from the second factor of `admin`, if the secret is the password.
     links:   link -> IP address, which is written to corosync.conf and used without a name lookup.
     skew:    seconds by which the host's clock is ahead of this node's.
     """
@@ -152,6 +153,7 @@ class JoinCheck(Request):
     timeout: Seconds = 10.0
     address: str = Field(max_length=64)
     secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(default="", max_length=MAX_CODE, repr=False)
     name: str = Field(pattern=NODE_NAME, max_length=63)
     links: dict[str, Annotated[str, Field(max_length=64)]] = Field(max_length=MAX_LINKS)
     identity: str = Field(default="", pattern="^([0-9a-f]{64})?$")
@@ -210,16 +212,38 @@ class LogIn(Request):
 
     address: the address from which the user connected.
     user:    the user's name; "" if the secret comes from a one-time link.
+    code:    from the user's second factor, if they have one.
     """
 
     timeout: Seconds = 10.0
     address: str = Field(max_length=64)
     user: str = Field(max_length=32)
     secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(default="", max_length=MAX_CODE, repr=False)
+
+
+class ChangeTotp(Change):
+    """A user's request to enable or remove their own second factor.
+
+    ticket: of the user's session.
+    secret: the user's password.
+    code:   of the new factor or, for a removal, of the present one.
+    key:    of the new factor, in base32; "" to remove the present one.
+    """
+
+    address: str = Field(max_length=64)
+    ticket: str = Field(max_length=MAX_SECRET, repr=False)
+    secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(max_length=MAX_CODE, repr=False)
+    key: str = Field(pattern=TOTP_KEY, repr=False)
 
 
 class RenewTicket(Request):
     ticket: str = Field(max_length=MAX_SECRET, repr=False)
+
+
+class LogOut(RenewTicket):
+    address: str = Field(default="", max_length=64)
 
 
 class AwaitConfirmation(Request):
@@ -256,13 +280,13 @@ class Recover(Change):
     """A request to recover a cluster that has lost its majority.
 
     members, revision: as returned by `recovery`.
-    who:               the operator and their host, for the cluster log.
+    who:               ignored; the cluster log names the caller.
     """
 
     timeout: Seconds = 120.0
     members: list[int] = Field(min_length=1, max_length=1024)
     revision: int = Field(ge=0)
-    who: str = Field(max_length=200)
+    who: str = Field(default="", max_length=200)
 
 
 class PathRequest(Request):
@@ -290,6 +314,9 @@ class FileChange(PathRequest, Change):
 
     timeout: Seconds = 10.0
     operation_id: OperationId
+
+    def changed(self) -> tuple[str, ...]:
+        return (self.path,)
 
 
 class Put(FileChange):
@@ -324,6 +351,9 @@ class Move(FileChange):
 
     def touched(self) -> tuple[str, ...]:
         return (*with_private_paths(self.path), *with_private_paths(self.to))
+
+    def changed(self) -> tuple[str, ...]:
+        return self.path, self.to
 
 
 class Part(PathRequest):
@@ -382,6 +412,9 @@ class Transaction(Change):
     def touched(self) -> tuple[str, ...]:
         named = (path for path in self.conditions if not lease_name(path))  # a lease's token reveals nothing
         return (*named, *(path for part in self.parts for path in part.touched()))
+
+    def changed(self) -> tuple[str, ...]:
+        return tuple(path for part in self.parts for path in (part.path, part.to) if path is not None)
 
 
 class FollowTree(Request):
@@ -474,36 +507,43 @@ class OutcomeOf(Request):
 class JoinGroup(Request):
     group: GroupName
 
+    def reserved_name(self) -> str:
+        return f"the process group {self.group!r}" if is_reserved_group(self.group) else ""
 
-class SendToGroup(Change):
+
+class SendToGroup(JoinGroup, Change):
     """A request to send messages to a group.
 
     The server does not apply `timeout`, because only the handler knows how many messages have been sent.
     """
 
     timeout: Seconds = 10.0
-    group: GroupName
     messages: list[Annotated[bytes, Field(max_length=MAX_MESSAGE)]] = Field(max_length=MAX_MESSAGES)
 
     def patience(self) -> None:
         return None
 
 
-class Lease(Request):
+class LeaseRequest(Request):
+    name: str
+
+    def reserved_name(self) -> str:
+        return f"the lock {self.name[:255]!r}" if is_reserved_lease(self.name) else ""
+
+
+class Lease(LeaseRequest):
     """A request to hold a lease.
 
     text: the purpose of the lease.
     wait: whether to wait while another client holds the lease. Otherwise, the request is refused.
     """
 
-    name: str
     text: str = Field(default="", max_length=1000)
     wait: bool = True
 
 
-class ReleaseLease(Change):
+class ReleaseLease(LeaseRequest, Change):
     timeout: Seconds = 10.0
-    name: str
     operation_id: OperationId
 
 
@@ -513,6 +553,9 @@ class SetValue(Change):
     timeout: Seconds = 10.0
     key: str
     data: bytes
+
+    def reserved_name(self) -> str:
+        return f"the status value {self.key[:255]!r}" if is_reserved_value(self.key) else ""
 
 
 class GetValue(Request):
@@ -529,7 +572,10 @@ class ListValues(Request):
 
 
 class WriteLog(Change):
-    """A request to add an entry to the cluster log. pid: the process that the entry is about; None for the client."""
+    """A request to add an entry to the cluster log.
+
+    user, pid: the author and the process; None for the client. Only root and the daemon's user can choose them.
+    """
 
     timeout: Seconds = 10.0
     text: str

@@ -36,15 +36,17 @@ from cfs.log.disk_requests import (
 )
 from cfs.node_status.service import EntryLogged, ValueChanged
 from clusterd import __version__, build
-from clusterd.admission import web_users
+from clusterd.admission import guesses, known_addresses, web_users
 from clusterd.admission.admission import Admission
 from clusterd.admission.arbiter_check import ArbiterCheck
 from clusterd.admission.device_votes import DeviceVotes
 from clusterd.admission.ended_sessions import EndedSessions
 from clusterd.admission.login import Login
+from clusterd.admission.member_query import StatusValues
 from clusterd.admission.network import MemberMeasurement
 from clusterd.admission.node_adapter import NodeCluster, status_values
 from clusterd.admission.password_check import PasswordCheck
+from clusterd.admission.used_codes import UsedCodes
 from clusterd.compat.ipc.server import IpcServer
 from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
@@ -68,9 +70,10 @@ from clusterd.daemon.votes import change_votes
 from clusterd.handlers import running_version
 from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.handlers.operations import OPERATIONS
+from clusterd.handlers.record import Record
 from clusterd.handlers.running_version import RunningVersion
 from clusterd.handlers.status import NodeViews
-from clusterd.host import interfaces, network_card
+from clusterd.host import interfaces, network_card, proxmox
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
 from clusterd.host.systemd import Notifier
@@ -86,7 +89,7 @@ from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from clusterd.state import cluster_log_file
 from clusterd.state import files as statefiles
 from clusterd.state.cluster_log_file import ClusterLogFile
-from clusterd.state.damage import ENDED_SESSIONS, mark_lost_store, save_copies
+from clusterd.state.damage import ENDED_SESSIONS, KNOWN_ADDRESSES, USED_CODES, mark_lost_store, save_copies
 from clusterd.state.files import StateFiles
 from clusterd.state.node_paths import NodePaths
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, StartTls
@@ -145,7 +148,7 @@ class Daemon:
         self.local = options.local is not None
         self.config_name = str(options.config)
         self._files = files
-        self._authority = read_authority(files.config.gids, log)
+        self._authority = read_authority(files.config.gids, proxmox.GROUP if proxmox.is_installed() else None, log)
         self.group = self._authority.group
         self._log = log
         self._notify = notifier
@@ -236,6 +239,7 @@ class Daemon:
         }
         """Handlers of the events of each message and write. These events do not concern `programs`."""
         self.programs = CompatServices(node, self.backend, self._log)
+        self.programs.authority = self._authority
         self.programs.change_votes = partial(change_votes, options.socket)
         self.backend.list_programs = self.programs.describe
         self._event_log = EventLog(
@@ -268,6 +272,15 @@ class Daemon:
         repair = partial(self._driver.call_core, node.repair_store)
         self._verifier = StoreVerifier(self._store.root, replica, repair, self._views.on_verified, self._log)
         self._verifier.start()
+        self.backend.record = Record(
+            self.backend.local.write_log,
+            self._log,
+            self._authority,
+            lambda path: replica.state.get(path) is not None,
+            time.monotonic,
+            loop.call_later,
+        )
+        self.programs.record = self.backend.record.add
         self._server = ControlServer(
             self.backend,
             OPERATIONS,
@@ -275,6 +288,7 @@ class Daemon:
             self._log,
             lab=options.lab,
             authority=self._authority,
+            record=self.backend.record,
         )
         await self._server.start()
         self._programs_server = IpcServer(loop, options.socket, self.programs, self._driver.after_events, self._log)
@@ -296,7 +310,7 @@ class Daemon:
         self._measuring = MemberMeasurement(values, self.backend.network)
         self.backend.arbiter_check = ArbiterCheck(values)
         cluster = NodeCluster(node, self.backend, self._measuring, self._keyring)
-        passwords = PasswordCheck(values, time.monotonic, time.time, self.backend.local.log_as_daemon)
+        passwords = self._make_password_check(values)
         self.backend.admission = Admission(cluster, time.monotonic, time.time, self._log, passwords)
         saved = read_state_file(options.state / ENDED_SESSIONS, self._log)
         ended = EndedSessions(values, time.time, partial(self._state_files.write, ENDED_SESSIONS), saved)
@@ -311,10 +325,13 @@ class Daemon:
             config=lambda: node.active_config.config,
             abandon_join=self._abandon_join,
             exists=self.backend.may_change,
+            own_certificate=self.backend.read_own_certificate,
             values={
                 interfaces.ADDRESSES: encode_addresses,
                 network_card.SPEEDS: network_card.encode_speeds,
                 web_users.TOKEN_USES: login.encode_token_uses,
+                guesses.KEY: passwords.guesses.encode,
+                known_addresses.KEY: passwords.known.encode,
             },
             publish=publish,
             report=self._views.problems.set_own,
@@ -333,6 +350,7 @@ class Daemon:
         self.backend.local.clock_report.start()
         self.backend.local.link_report.start()
         ended.publish()
+        passwords.used.publish()  # before the version, without which other nodes wait for this list
         publish(running_version.KEY, RunningVersion(self.version, time.time(), LEVEL, build()).encode())
         self._views.problems.start(loop, publish, self._log)
         ready()
@@ -348,6 +366,19 @@ class Daemon:
             signal.setitimer(signal.ITIMER_REAL, 0)
             os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
         return 0
+
+    def _make_password_check(self, values: StatusValues) -> PasswordCheck:
+        """Return the check of passwords, with the used codes and known addresses from the disk."""
+        state, write = self._options.state, self._state_files.write
+        addresses, codes = (read_state_file(state / name, self._log) for name in (KNOWN_ADDRESSES, USED_CODES))
+        return PasswordCheck(
+            guesses.Guesses(values, time.time),
+            known_addresses.KnownAddresses(values, partial(write, KNOWN_ADDRESSES), addresses),
+            UsedCodes(values, partial(write, USED_CODES), codes),
+            time.monotonic,
+            time.time,
+            self.backend.local.log_as_daemon,
+        )
 
     def _abandon_join(self) -> None:
         """Stop, so that `run` restores the state that this host had before it tried to join."""
@@ -539,6 +570,7 @@ class Daemon:
         self._event_log.on_config(event)
         self._views.problems.restart = compare_configs(self._files.config, event.config).needs_restart
         self._periodic.nodes_changed()
+        self.backend.admission.on_config_applied()
         self.backend.local.specials.count_members_change()
         self.backend.on_tree_change()  # copies of the tree also contain this node's name
 

@@ -10,16 +10,13 @@ import subprocess
 import threading
 import time
 
-from clusterd.host.realtime import CAP_NET_RAW, start_children_normally
+from clusterd.host.children import start_child
 
 _POLL = 0.02
 """Seconds between checks of the running commands."""
 KILL_TIMEOUT = 1.0
 """Seconds until a killed command must have ended. One that waits for a failed disk or file server does not end."""
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_WITHOUT_PRIVILEGES = '{ ulimit -r 0; ulimit -l 8192; echo 500 > /proc/self/oom_score_adj; } 2> /dev/null; exec "$@"'
-"""A script that gives up what a command would inherit from the daemon: the rights to real-time priority and to lock all
-memory, and the protection from the OOM killer. Python could do this only after a fork, which blocks the loop."""
 MAX_OUTPUT = 300
 """The number of bytes at the end of a command's error output that are reported."""
 _PIPE_SIZE = 65536
@@ -55,7 +52,6 @@ class HeuristicsRun:
         running: dict[str, subprocess.Popen[bytes]] = {}
         output: dict[str, bytes] = {}
         try:
-            start_children_normally(keep=[CAP_NET_RAW])
             for name, command in self._commands:
                 running[name] = _start(command)
             while running:
@@ -82,11 +78,11 @@ class HeuristicsRun:
 
 def _start(command: str) -> subprocess.Popen[bytes]:
     """Start a command without the daemon's environment, files and locked memory. Raises OSError."""
-    process = subprocess.Popen(
-        ["/bin/sh", "-c", _WITHOUT_PRIVILEGES, "sh", *shlex.split(command)],
+    process = start_child(
+        shlex.split(command),
         env={"PATH": _PATH},
         cwd="/",
-        stdin=subprocess.DEVNULL,
+        trusted=False,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         bufsize=0,

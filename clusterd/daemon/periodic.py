@@ -24,10 +24,11 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
 from clusterd.handlers.certificate_paths import AUTHORITY
+from clusterd.handlers.own_certificate_check import OwnCertificateCheck
 from clusterd.handlers.problems import backup_problem, certificate_problem, disk_problem
 from clusterd.host import daily_backup, kernel
+from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
-from clusterd.host.realtime import start_children_normally
 from clusterd.setup.processes.program import module_command, module_environment
 from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from transport.core import Log
@@ -56,6 +57,7 @@ class PeriodicTasks:
     config:       returns the active configuration.
     abandon_join: restarts the daemon with the files that this host had before the join.
     exists:       returns True if the tree contains the given file and is writable.
+    own_certificate: returns this node's own certificate and its key, or None.
     values:       the status values to publish whenever they change: key -> function that returns the present one.
     publish:      sends a status value to all nodes.
     report:       reports a problem of this node, or that the problem is solved (clusterd/handlers/cluster_problems.py).
@@ -73,6 +75,7 @@ class PeriodicTasks:
         config: Callable[[], ClusterConfig],
         abandon_join: Callable[[], None],
         exists: Callable[[str], bool],
+        own_certificate: Callable[[], tuple[bytes, bytes] | None],
         values: Mapping[str, Callable[[], bytes]],
         publish: Callable[[str, bytes], None],
         report: Callable[[str, Problem | None], None],
@@ -88,6 +91,7 @@ class PeriodicTasks:
         self._abandon_join = abandon_join
         self._began = loop.time()
         self._exists = exists
+        self._own_certificate = OwnCertificateCheck(own_certificate)
         self._values = values
         self._publish = publish
         self._report = report
@@ -127,6 +131,8 @@ class PeriodicTasks:
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
         await self._check_disk()
+        me = self._config().me
+        self._report("own certificate", await self._own_certificate.find_problem(me, self._config().name_of(me)))
         # Renewal waits until this host has joined, because a failed join must not change the cluster's certificates.
         if self._loop.time() >= self._renew_at and not self._unsettled.pending and self._exists(AUTHORITY):
             self._renew_at = self._loop.time() + RENEWAL_INTERVAL
@@ -196,11 +202,10 @@ class PeriodicTasks:
 
 def _start(command: list[str]) -> subprocess.Popen[bytes]:
     """Start a process. Called on a separate thread, because forking a large process takes time."""
-    start_children_normally()
-    return subprocess.Popen(
+    return start_child(
         command,
         env=module_environment(),
-        stdin=subprocess.DEVNULL,
+        trusted=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     )

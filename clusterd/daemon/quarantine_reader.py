@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import contextlib
 import json
 import subprocess
 import threading
 from functools import partial
-from pathlib import Path
 from typing import Any, cast
 
 from cfs.errors import NoSuchEntry
 from clusterd.control.responses.files import Quarantined
+from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
-from clusterd.host.realtime import start_children_normally
 from clusterd.setup.processes.program import module_command, module_environment
 from transport.errors import Refused, TooLarge
 
@@ -57,19 +55,16 @@ class QuarantineReader:
 
 def _run(command: list[str]) -> dict[str, Any]:
     """Run a command and return the object that it prints. Blocks."""
-    start_children_normally()
     try:
-        process = subprocess.Popen(
+        process = start_child(
             command,
             env=module_environment(),
-            stdin=subprocess.DEVNULL,
+            trusted=True,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
         )
     except OSError as error:
         raise Refused(f"cannot run clusterctl: {error}") from None
-    with contextlib.suppress(OSError):  # if memory is low, the kernel ends this process and not the daemon
-        Path(f"/proc/{process.pid}/oom_score_adj").write_text("500")
     timer = threading.Timer(TIMEOUT, process.kill)
     timer.start()
     try:

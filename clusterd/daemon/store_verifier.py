@@ -17,8 +17,8 @@ from pathlib import Path
 from cfs.io import files
 from cfs.replica import Replica
 from clusterd.control.responses.status import Verification
+from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
-from clusterd.host.realtime import start_children_normally
 from clusterd.setup.processes.program import module_command, module_environment
 from transport.core import Log
 from transport.errors import Refused
@@ -143,13 +143,12 @@ class StoreVerifier:
 
     def _read(self, index: int) -> str:
         """Run the program, and return the damage that it has found. Blocks. Raises Refused."""
-        start_children_normally()
         command = [*module_command("cfs.io.verify"), str(self._root), str(index)]
         try:
-            self._process = process = subprocess.Popen(
+            self._process = process = start_child(
                 command,
                 env=module_environment(),
-                stdin=subprocess.DEVNULL,
+                trusted=True,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
             )

@@ -18,3 +18,12 @@ def certificate_path(node: str) -> str:
 
 def key_path(node: str) -> str:
     return f"nodes/{node}/pve-ssl.key"
+
+
+def own_certificate_path(node: str) -> str:
+    """Return the path of the certificate that an administrator has obtained for a node, followed by its chain."""
+    return f"nodes/{node}/pveproxy-ssl.pem"
+
+
+def own_key_path(node: str) -> str:
+    return f"nodes/{node}/pveproxy-ssl.key"

@@ -29,7 +29,7 @@ class DaemonServices(Protocol):
     config_name: str
     """The name of the configuration file, as shown in error messages about its content."""
     group: int | None
-    """Id of the group whose members may change the cluster and read all files that are not private, or None."""
+    """Id of the group whose members may change ordinary files, and read all but private files and keys, or None."""
     history: History
     """The changes to the tree that this node has recorded."""
 

@@ -16,7 +16,7 @@ from cfs.events import Outcome, ReadFailed, ReadReady
 from cfs.node_status.service import ValueChanged
 from cfs.replication.availability import LEAVING
 from clusterd.control.codes import KEPT_EVENTS
-from clusterd.control.requests import JoiningHost
+from clusterd.control.requests import ChangeTotp, JoiningHost
 from clusterd.control.responses.cluster import JoinCheck, Joined, LoggedIn, LoggedOut, TakenBack, WebIdentity, WebLink
 from clusterd.control.responses.device import ArbiterPath
 from clusterd.control.responses.network import Probes
@@ -29,7 +29,13 @@ from clusterd.control.responses.status import (
     Quorum,
 )
 from clusterd.control.server.subscriptions import Cancel
-from clusterd.handlers.certificate_paths import AUTHORITY, certificate_path, key_path
+from clusterd.handlers.certificate_paths import (
+    AUTHORITY,
+    certificate_path,
+    key_path,
+    own_certificate_path,
+    own_key_path,
+)
 from clusterd.handlers.cluster import Administration
 from clusterd.handlers.context import DaemonServices, HandlerContext
 from clusterd.handlers.files import LocalFiles
@@ -39,9 +45,11 @@ from clusterd.handlers.leases import LocalLeases
 from clusterd.handlers.network import NetworkMeasurements
 from clusterd.handlers.node_values import NodeValues
 from clusterd.handlers.pending_changes import PendingChanges
+from clusterd.handlers.record import Record
 from clusterd.handlers.status import NodeViews
 from clusterd.handlers.store_waits import Reopening
 from clusterd.handlers.tree_history import TreeHistory
+from clusterd.host import own_certificate
 from clusterd.node.node import Node
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded
@@ -55,18 +63,27 @@ _AWAITED = 3.0
 class Admission(Protocol):
     """Handles joining hosts. Implemented in clusterd/admission/admission.py."""
 
-    async def check(self, address: str, secret: str, host: JoiningHost) -> JoinCheck: ...
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes) -> Probes: ...
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> JoinCheck: ...
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes: ...
     async def admit(
-        self, address: str, secret: str, host: JoiningHost, ticket: str, by: str = "", force: bool = False
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
     ) -> Joined: ...
     async def cancel_join(self, name: str, ticket: str) -> TakenBack: ...
+    def on_config_applied(self) -> None: ...
 
 
 class Login(Protocol):
     """Logs in users of the web interface. Implemented in clusterd/admission/login.py."""
 
-    async def log_in(self, address: str, user: str, secret: str) -> LoggedIn: ...
+    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> LoggedIn: ...
+    async def change_totp(self, asked: ChangeTotp) -> LoggedIn: ...
     def renew(self, ticket: str) -> LoggedIn: ...
     def log_out(self, ticket: str) -> LoggedOut: ...
     def on_value_changed(self, event: ValueChanged) -> None: ...
@@ -106,6 +123,8 @@ class NodeHandlers:
         self.admin = Administration(context, self.local.write_log)
         self.admission: Admission
         """Handles joining hosts. Set by the daemon."""
+        self.record: Record
+        """Set by the daemon."""
         self.login: Login
         """Set by the daemon."""
         self.arbiter_check: ArbiterCheck
@@ -265,11 +284,23 @@ class NodeHandlers:
         self._context.require_readable()
         state = self._node.replica.state
         authority = state.get(AUTHORITY)
-        return {
+        found: WebIdentity = {
             "certificate": bytes(state.cat(certificate_path(self.node_name))).decode("utf-8", "replace"),
             "key": bytes(state.cat(key_path(self.node_name))).decode("utf-8", "replace"),
             "authority": None if authority is None else bytes(authority.data).decode("utf-8", "replace"),
         }
+        if own := self.read_own_certificate():
+            found["own_certificate"], found["own_key"] = (one.decode("latin-1") for one in own)
+        return found
+
+    def read_own_certificate(self) -> tuple[bytes, bytes] | None:
+        """Return this node's own certificate and its key, or None if it has none. A missing key is empty."""
+        state, name = self._node.replica.state, self.node_name
+        chain, key = state.get(own_certificate_path(name)), state.get(own_key_path(name))
+        if chain is None:
+            return None
+        end = own_certificate.MAX_BYTES + 1  # enough to notice a file that is too large
+        return bytes(chain.data[:end]), b"" if key is None else bytes(key.data[:end])
 
     # -- the lab ---------------------------------------------------------------------------------------------
 

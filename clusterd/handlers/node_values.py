@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from cfs.errors import NoSuchEntry
-from cfs.node_status.cluster_log import DEFAULT_COUNT, ClusterLogEntry
+from cfs.node_status.cluster_log import DEFAULT_COUNT, MAX_TEXT, ClusterLogEntry
 from cfs.node_status.log_filter import LogFilter
 from cfs.node_status.metrics import PREFIX
 from cfs.node_status.service import NODE_IP_KEY, STORE_STATE_KEY, EntryLogged, ValueChanged
@@ -32,6 +32,7 @@ from clusterd.handlers.clock_report import ClockReport
 from clusterd.handlers.context import HandlerContext
 from clusterd.handlers.host_metrics import HostMetrics
 from clusterd.handlers.link_report import LinkReport
+from clusterd.handlers.record import clean
 from clusterd.handlers.special_files import SpecialFiles
 from clusterd.host import log
 from transport.errors import BadArgument
@@ -132,7 +133,7 @@ class NodeValues:
 
     def log_as_daemon(self, text: str, kind: LogKind = "admin", warn: bool = False) -> None:
         """Add an entry from the daemon itself to the cluster log."""
-        self.write_log(text, tag_of(kind), "root@pam", _WARNING if warn else _INFO, os.getpid())
+        self.write_log(clean(text, MAX_TEXT), tag_of(kind), "root@pam", _WARNING if warn else _INFO, os.getpid())
 
     def log(
         self,

@@ -13,6 +13,7 @@ components; "" is the root.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
@@ -69,6 +70,11 @@ def _list(node: NodeHandlers, asked: ask.List, client: Client) -> files.Listing:
         # The next page starts after the last entry of this one, so this one must not be empty.
         page = node.files.ls(asked.path, asked.recursive, after_private(page["entries"][-1]["path"]), asked.limit)
     return {**page, "entries": shown}
+
+
+def _write_note(node: NodeHandlers, asked: ask.WriteLog, client: Client) -> status.LogWritten:
+    node.record.add_note(client.caller, asked)
+    return {"time": time.time()}
 
 
 def _cut(node: NodeHandlers, asked: ask.CutList) -> status.Cuts:
@@ -158,7 +164,10 @@ _TABLE: Final = (
     _answer(declared.CONFIG_CONFIRMED, lambda n, r: n.admin.config_confirmed()),
     _answer(declared.CONFIG_BACK, lambda n, r: n.admin.config_back(r.dry_run)),
     _answer(declared.RECOVERY, lambda n, r: n.admin.recovery()),
-    _answer_to(declared.RECOVER, lambda n, r, c: n.admin.recover(r.members, r.revision, r.who, c.pid)),
+    _answer_to(
+        declared.RECOVER,
+        lambda n, r, c: n.admin.recover(r.members, r.revision, c.caller.account + c.caller.origin, c.pid),
+    ),
     _answer(declared.VERIFY_STORE, lambda n, r: n.admin.verify_store()),
     _answer(declared.KEY_ROTATE, lambda n, r: n.admin.rotate_key(r.dry_run)),
     # The replicated tree
@@ -193,29 +202,28 @@ _TABLE: Final = (
     _answer(declared.VALUE_SET, lambda n, r: n.local.set_value(r.key, r.data)),
     _answer(declared.VALUE_GET, lambda n, r: n.local.value(r.key, r.node)),
     _answer(declared.VALUE_LIST, lambda n, r: n.local.list_values(r.key)),
-    _answer_to(
-        declared.LOG_WRITE,
-        lambda n, r, c: n.local.write_log(r.text, r.tag, r.user, r.priority, c.pid if r.pid is None else r.pid),
-    ),
+    _answer_to(declared.LOG_WRITE, _write_note),
     _answer(declared.LOG_READ, lambda n, r: n.local.log(r.limit, r.user, r.node, r.kinds, r.since, r.until)),
     _stream(declared.LOG_WATCH, _watch_log),
     _answer(declared.METRICS, lambda n, r: n.local.metrics(r.key, r.history)),
     _answer(declared.SPECIAL, lambda n, r: n.local.special(r.name)),
     # Joining hosts
-    _answer(declared.JOIN_CHECK, lambda n, r: n.admission.check(r.address, r.secret, r.joining_host())),
+    _answer(declared.JOIN_CHECK, lambda n, r: n.admission.check(r.address, r.secret, r.joining_host(), r.code)),
     _answer(
         declared.JOIN_MEASURE,
-        lambda n, r: n.admission.measure(r.address, r.secret, r.joining_host(), bytes.fromhex(r.probe)),
+        lambda n, r: n.admission.measure(r.address, r.secret, r.joining_host(), bytes.fromhex(r.probe), r.code),
     ),
     _answer(
-        declared.JOIN, lambda n, r: n.admission.admit(r.address, r.secret, r.joining_host(), r.ticket, r.by, r.force)
+        declared.JOIN,
+        lambda n, r: n.admission.admit(r.address, r.secret, r.joining_host(), r.ticket, r.by, r.force, r.code),
     ),
     _answer(declared.JOIN_BACK, lambda n, r: n.admission.cancel_join(r.name, r.ticket)),
     _answer(declared.WEB_IDENTITY, lambda n, r: n.web_identity()),
     # Users of the web interface
-    _answer(declared.WEB_LOGIN, lambda n, r: n.login.log_in(r.address, r.user, r.secret)),
+    _answer(declared.WEB_LOGIN, lambda n, r: n.login.log_in(r.address, r.user, r.secret, r.code)),
     _answer(declared.WEB_RENEW, lambda n, r: n.login.renew(r.ticket)),
     _answer(declared.WEB_LOGOUT, lambda n, r: n.login.log_out(r.ticket)),
+    _answer(declared.WEB_TOTP, lambda n, r: n.login.change_totp(r)),
     _answer(declared.WEB_LINK, lambda n, r: n.login.create_link()),
     # Networks
     _answer(declared.PORTS, _ports),

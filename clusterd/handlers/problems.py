@@ -48,7 +48,10 @@ _CODES_OF_CHECKS = {
     "programs": "foreign_join",
 }
 """The codes for the reports of version 0.3, which has only one problem for each of these checks."""
-_FIXED_BY_CHANGES = "arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "token_too_short"
+_FIXED_BY_CHANGES = (
+    *("arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "token_too_short"),
+    *("own_certificate_expired", "own_certificate_expires", "own_certificate_unusable"),
+)
 
 CHECK_TITLES = {"in force": "active config", "set aside": "quarantine"}
 """Check name -> title for people, if different. `--json` keeps the original names for compatibility."""

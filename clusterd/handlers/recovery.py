@@ -18,12 +18,14 @@ from functools import partial
 
 from cfs.errors import Conflict, DiskFailed
 from cfs.io.background import paced
+from cfs.node_status.cluster_log import MAX_TEXT
 from cfs.tree.entries import Entry
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery, Step
 from clusterd.handlers.context import HandlerContext
+from clusterd.handlers.record import clean
 from clusterd.handlers.status import ring_text
 from quorum.overlap import TOO_MUCH
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
@@ -172,7 +174,8 @@ class ManualRecovery:
         gone = ", ".join(missing["name"] for missing in seen["missing"])
         text = f"recovery with the tree of {seen['node_name']} at revision {revision}"
         text += f" (damaged: {seen['loss']})" if seen["loss"] else ""
-        self._write_log(f"{text}; abandoned nodes: {gone or 'none'}", _TAG, who, _WARNING, pid)
+        text = clean(f"{who}: started a {text}; abandoned nodes: {gone or 'none'}", MAX_TEXT)
+        self._write_log(text, _TAG, who.partition(" ")[0], _WARNING, pid)
         done: list[Step] = []
         arbiter = self._has_witness
         if not arbiter:  # otherwise, the arbiter votes for this node once it has recorded the recovery

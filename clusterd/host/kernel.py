@@ -17,7 +17,9 @@ from collections.abc import Sequence
 
 _SEND_SIGNAL, _OPEN_PROCESS = 424, 434  # system call numbers, the same on all architectures of Debian 12 and later
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
-_AMBIENT, _LOWER = 47, 3  # PR_CAP_AMBIENT, PR_CAP_AMBIENT_LOWER
+_AMBIENT, _CLEAR_ALL = 47, 4  # PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL
+_SET_DUMPABLE, _SET_SECCOMP, _SET_NO_NEW_PRIVS, _FILTER = 4, 22, 38, 2  # of prctl(2)
+_SET_MOUNT, _NEW_MOUNTS, _RECURSIVE, _READ_ONLY, _SLAVE = 442, 0x20000, 0x8000, 1, 1 << 19  # of mount_setattr(2)
 _SET_USER = {"x86_64": (116, 119, 117), "aarch64": (159, 149, 147)}  # setgroups, setresgid, setresuid
 
 
@@ -51,9 +53,30 @@ def create_memory_file(name: str) -> int:
     return _call("memfd_create", name.encode(), _CLOSE_ON_EXEC)
 
 
-def lower_ambient_capability(number: int) -> None:
-    """Stop passing a capability on to the programs that the current thread starts. Raises OSError."""
-    _call("prctl", _AMBIENT, _LOWER, number, 0, 0)
+def clear_ambient_capabilities() -> None:
+    """Stop passing capabilities on to the programs that the current thread starts. Raises OSError."""
+    _call("prctl", _AMBIENT, _CLEAR_ALL, 0, 0, 0)
+
+
+def forbid_tracing() -> None:
+    """Keep other processes of this user out of this process's memory and descriptors. Raises OSError."""
+    _call("prctl", _SET_DUMPABLE, 0, 0, 0, 0)
+
+
+def filter_system_calls(program: bytes) -> None:
+    """Add a seccomp filter, and forbid gaining privileges. program: a `struct sock_fprog`. Raises OSError."""
+    _call("prctl", _SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    _call("prctl", _SET_SECCOMP, _FILTER, program, 0, 0)
+
+
+def make_mounts_read_only() -> None:
+    """Give this process its own, read-only view of all file systems. Open files stay writable.
+
+    Raises OSError; with ENOSYS before Linux 5.12.
+    """
+    _call("unshare", _NEW_MOUNTS)
+    attributes = array("Q", [_READ_ONLY, 0, _SLAVE, 0]).tobytes()
+    _call("syscall", _SET_MOUNT, -1, b"/", _RECURSIVE, attributes, len(attributes))
 
 
 def set_thread_user(uid: int, gid: int, groups: Sequence[int]) -> None:

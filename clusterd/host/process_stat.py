@@ -13,7 +13,6 @@ class ProcessStat(NamedTuple):
     session:   process id of the session's leader.
     cpu:       user and system time, in clock ticks.
     start:     clock ticks from boot to the start of the process; unique in combination with the process id.
-    arguments: start and end address of the command line in memory.
     """
 
     state: str
@@ -21,7 +20,6 @@ class ProcessStat(NamedTuple):
     session: int
     cpu: int
     start: int
-    arguments: tuple[int, int]
 
     @property
     def ended(self) -> bool:
@@ -47,7 +45,6 @@ def decode(data: bytes) -> ProcessStat:
         session=int(fields[3]),
         cpu=int(fields[11]) + int(fields[12]),
         start=int(fields[19]),
-        arguments=(int(fields[45]), int(fields[46])),
     )
 
 

@@ -12,9 +12,7 @@ import gc
 import os
 import resource
 import threading
-from collections.abc import Collection
 
-from clusterd.host import kernel
 from clusterd.host.memory import find_ring_code
 from transport.core import Log
 
@@ -22,7 +20,7 @@ from transport.core import Log
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 RR_PRIORITY = 50
 """A priority above other real-time programs, but below the kernel's watchdog and migration threads (99)."""
-CAP_NET_RAW, CAP_IPC_LOCK = 13, 14
+CAP_IPC_LOCK = 14
 _NEVER = 2**31 - 1  # the highest threshold of the garbage collector
 _WORKING_SET = 512 << 20  # bytes
 
@@ -49,20 +47,6 @@ def schedule_realtime(log: Log) -> bool:
         return False
     log.debug(f"scheduled as SCHED_RR, priority {RR_PRIORITY}")
     return True
-
-
-def start_children_normally(keep: Collection[int] = ()) -> None:
-    """Let programs started by this thread run with ordinary priority, and without the daemon's ambient capabilities.
-
-    The same applies to its new threads. The thread keeps its own priority, because the loop may have to wait for it.
-
-    keep: the numbers of the capabilities that the programs inherit nevertheless.
-    Raises OSError.
-    """
-    for capability in _capabilities("CapAmb").difference(keep):
-        kernel.lower_ambient_capability(capability)
-    if os.sched_getscheduler(0) == os.SCHED_RR:
-        os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_getparam(0))
 
 
 def lock_memory(log: Log) -> bool:

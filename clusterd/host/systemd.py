@@ -5,9 +5,12 @@ Each notification is one datagram to the socket in NOTIFY_SOCKET. Without that v
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
+import struct
 from collections import deque
+from collections.abc import Iterable
 
 
 class Notifier:
@@ -15,7 +18,8 @@ class Notifier:
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
-        self._address = os.environ.pop("NOTIFY_SOCKET", "")
+        address = os.environ.pop("NOTIFY_SOCKET", "")
+        self._address = "\0" + address[1:] if address.startswith("@") else address
         pid = os.environ.pop("WATCHDOG_PID", str(os.getpid()))
         usec = os.environ.pop("WATCHDOG_USEC", "")
         mine = usec.isdigit() and pid == str(os.getpid())
@@ -33,11 +37,10 @@ class Notifier:
         """
         if self._socket is None:
             return
-        address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
         self._unsent.append(message)
         while self._unsent:
             try:
-                self._socket.sendto(self._unsent[0].encode(), address)
+                self._socket.sendto(self._unsent[0].encode(), self._address)
             except BlockingIOError:
                 if not keep:
                     self._unsent.pop()
@@ -58,6 +61,13 @@ class Notifier:
 
     def stopping(self, status: str) -> None:
         self._send(f"STOPPING=1\nSTATUS={status}")
+
+    def store(self, sockets: Iterable[socket.socket]) -> None:
+        """Have systemd keep these sockets open, and pass them to the next process until the service is stopped."""
+        if self._socket is not None:
+            rights = b"".join(struct.pack("i", sock.fileno()) for sock in sockets)
+            with contextlib.suppress(OSError):
+                self._socket.sendmsg([b"FDSTORE=1"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)], 0, self._address)
 
     def alive(self) -> None:
         self._send("WATCHDOG=1", keep=False)

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import calendar
+import contextlib
 import os
 import re
 import ssl
 import time
+from collections.abc import Mapping
 from typing import Any
 
 from clusterd.host import kernel
 
 WRONG_TIME = (9, 10)
 """OpenSSL's codes for certificates that are not valid yet, or have expired."""
+_NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME, for which the ssl module has no name
 _TIME = rb"(?:\x17\x0d(\d{12})|\x18\x0f(\d{14}))Z"
 """A time in DER: tag, length, and the time with two or four digits for the year."""
 
@@ -27,7 +30,7 @@ def load_certificate(context: ssl.SSLContext, text: bytes) -> None:
     descriptor = kernel.create_memory_file("certificate")
     try:
         os.write(descriptor, text)
-        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
+        context.load_cert_chain(f"/proc/self/fd/{descriptor}", password=b"")  # never prompt
     finally:
         os.close(descriptor)
 
@@ -49,30 +52,36 @@ def client_context(authority: bytes, certificate: bytes) -> ssl.SSLContext:
     return context
 
 
-def certificate_names(server: ssl.SSLContext, trusted: bytes) -> frozenset[str]:
-    """Return the host names for which a server's certificate is valid, in lower case.
+def server_context() -> ssl.SSLContext:
+    """Return the TLS settings of a web server, without a certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    return context
+
+
+def presented_certificate(server: ssl.SSLContext, chain: bytes) -> dict[str, Any]:
+    """Return the fields of a server's certificate as `getpeercert` does, even if it has expired.
 
     The ssl module reads certificates only during a handshake, so this function performs one in memory.
 
-    trusted: the server's certificate or that of its authority, in PEM format.
-    Returns nothing if the certificate has expired or does not belong to the authority.
+    chain: the server's certificate in PEM format. Others may follow.
+    Raises ssl.SSLError if clients cannot use the certificate, even if they trust it.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.load_verify_locations(cadata=trusted.decode("ascii"))
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | _NO_CHECK_TIME
+    context.load_verify_locations(cadata=chain.decode("ascii", "ignore").partition(ssl.PEM_FOOTER)[0] + ssl.PEM_FOOTER)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(to_client, to_server)
-    ends = client, server.wrap_bio(to_server, to_client, server_side=True)
-    for end in (*ends, *ends):
-        try:
+    for end in (client, server.wrap_bio(to_server, to_client, server_side=True)) * 3:
+        with contextlib.suppress(ssl.SSLWantReadError):
             end.do_handshake()
-        except ssl.SSLWantReadError:
-            continue
-        except ssl.SSLError:
-            return frozenset()
-    names: Any = (client.getpeercert() or {}).get("subjectAltName", ())
-    return frozenset(name.lower() for kind, name in names if kind == "DNS")
+    return dict(client.getpeercert() or {})
+
+
+def host_names(fields: Mapping[str, Any]) -> frozenset[str]:
+    """Return the host names of a certificate, in lower case. fields: as `getpeercert` returns them."""
+    return frozenset(name.lower() for kind, name in fields.get("subjectAltName", ()) if kind == "DNS")
 
 
 def certificate_end(certificate: bytes) -> float:

@@ -21,7 +21,7 @@ import uvloop
 
 from clusterd import __version__
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host import proxmox
+from clusterd.host import proxmox, ssh_copies
 from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting
@@ -33,6 +33,7 @@ from clusterd.mount.fuse.requests import Create, Request
 from clusterd.mount.kernel_connection import KernelConnection
 from transport.core import Log
 from transport.errors import Refused
+from transport.io.failures import log_failure
 
 DEFAULT_MOUNT = Path("/etc/pve")
 REPORT_DELAY = 5.0
@@ -60,8 +61,8 @@ def arguments() -> argparse.ArgumentParser:
     add(
         "--group",
         metavar="NAME",
-        help="group that may read non-private files (default: www-data on a host with Proxmox VE, otherwise the one "
-        "that uidgid.gid in corosync.conf names, or root)",
+        help="group that may read non-private files, including the keys of nodes (default: www-data on a host with "
+        "Proxmox VE; otherwise the group in uidgid.gid of corosync.conf reads them, except for the keys)",
     )
     add_level_option(parser)
     add("--version", action="version", version=f"clusterd-mount {__version__}")
@@ -99,6 +100,8 @@ class Mount:
             self._kernel = KernelConnection(loop, descriptor, self._serve, self._log, ended, looked_up, idle)
             self._log.info(f"mounted at {place}")
             self._notify.ready(f"mounted at {place}")
+            if place == DEFAULT_MOUNT and self._options.socket == DEFAULT_SOCKET and os.geteuid() == 0:
+                self._withdrawing = log_failure(loop.create_task(ssh_copies.follow(DEFAULT_SOCKET, self._log)))
             await self._stopping.wait()
             self._notify.stopping("unmounting")
             try:

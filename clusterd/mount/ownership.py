@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from cfs.node_status.special_files import LINKS, SPECIAL_FILES
-from cfs.tree.permissions import mode_bits
+from cfs.tree.permissions import Caller, mode_bits
 from clusterd.mount.fuse.replies import Attributes
 from clusterd.mount.mirror import File
 from clusterd.mount.nodes import Inode
@@ -23,8 +23,8 @@ class Ownership:
     """Computes file attributes.
 
     owner:     user id of root, or of the user who mounted the file system.
-    group:     id of the group that may read non-private files. By default, it is the group to which the daemon's local
-               socket gives these files, or root's if there is none.
+    group:     id of the group that may read all files that are not private, including keys. By default, it is the
+               daemon's configured group, or root's if there is none, and cannot read keys.
     node_name: name of this node.
     """
 
@@ -46,12 +46,13 @@ class Ownership:
         return (self.node_name, self.group, self.writable) != before
 
     def link_target(self, link: str) -> bytes:
-        return LINKS[link].format(self.node_name).encode()
+        """Return where a link leads. Root follows it, so the daemon's answer must not lead out of the tree."""
+        return LINKS[link].format(self.node_name.replace("/", "_").replace("..", "__")).encode()
 
     def file_attributes(self, node: Inode, file: File, size: int, mtime: int) -> Attributes:
         """Return the attributes of a file or directory. `nlink` does not count subdirectories."""
         kind = stat.S_IFDIR if file.directory else stat.S_IFREG
-        bits = mode_bits(node.path, file.directory, self.writable)
+        bits = mode_bits(node.path, file.directory, self.writable, Caller.PROXY if self._fixed_group else Caller.GROUP)
         links = 0 if node.gone else 1
         blocks = -(-size // _SECTOR)
         return Attributes(node.inode, size, blocks, mtime, mtime, mtime, kind | bits, links, self.owner, self.group)

@@ -227,6 +227,11 @@ class Node(Router):
         """The nodes that have been removed from the cluster and are still on record."""
         return self._reconfig.removed
 
+    @property
+    def is_key_exposed(self) -> bool:
+        """True if a removed node may hold the current cluster key."""
+        return self._reconfig.key_rotation.is_due
+
     def pump(self, now: float) -> None:
         """Handle the effects of calls that were made directly to `groups` or another part."""
         self._check_lease(now)

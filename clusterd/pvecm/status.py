@@ -13,6 +13,7 @@ from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.owner import rights_of_owner
 from clusterd.pvecm import render
+from clusterd.setup.audit import find_origin
 
 if TYPE_CHECKING:
     from clusterd.config.parser import Section
@@ -25,7 +26,7 @@ NO_DAEMON = "Cannot initialize CMAP service"
 
 
 def connect() -> Client:
-    return Client(os.environ.get("CLUSTERD_SOCKET") or DEFAULT_SOCKET, name="pvecm")
+    return Client(os.environ.get("CLUSTERD_SOCKET") or DEFAULT_SOCKET, name="pvecm", origin=find_origin())
 
 
 def status() -> int:

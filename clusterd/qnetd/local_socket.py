@@ -1,6 +1,7 @@
 """Answers the commands of this host, such as `clusterd-qnetd invite` (local_client.py).
 
-Every local user may read the status. All other requests are for root and the arbiter's own user.
+Every local user may read the status, over a few connections at a time. All other requests are for root and the
+arbiter's own user.
 """
 
 from __future__ import annotations
@@ -11,16 +12,19 @@ import json
 import os
 import socket
 import struct
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from clusterd.client.errors import ClientError, Denied, UsageError
+from clusterd.client.errors import ClientError, Denied, LimitExceeded, UsageError
 from clusterd.control import sockets
 from clusterd.qnetd.server import ArbiterServer
 from clusterd.qnetd.status import describe
 
 _TIMEOUT = 5.0
 """Seconds within which a request must arrive, and the client must read the answer."""
+MAX_PER_USER, MAX_READERS = 4, 32
+"""Concurrent connections of users who may only read. Each takes a descriptor that a node may need."""
 _UCRED = struct.Struct("iII")
 
 
@@ -30,6 +34,7 @@ class LocalSocket:
     def __init__(self, server: ArbiterServer, port: int) -> None:
         self._server = server
         self._port = port
+        self._readers = Counter[int]()  # uid -> connections
         self._requests: dict[str, Callable[[Mapping[str, Any]], Awaitable[dict[str, Any]]]] = {
             "status": self._status,
             "invite": self._invite,
@@ -43,21 +48,32 @@ class LocalSocket:
         return await asyncio.start_unix_server(self._serve, sock=sockets.listen(path))
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        uid = _uid_of(writer.get_extra_info("socket"))
+        is_administrator = uid in (0, os.geteuid())
+        counted = Counter({} if is_administrator else {uid: 1})
+        self._readers += counted
         try:
-            line = await asyncio.wait_for(reader.readline(), _TIMEOUT)
-            answer = await self._answer(line, writer.get_extra_info("socket"))
+            if counted and (self._readers[uid] > MAX_PER_USER or self._readers.total() > MAX_READERS):
+                refusal = LimitExceeded(
+                    "too many local users are connected to the arbiter", "run the command with sudo"
+                )
+                answer = {"error": refusal.as_dict()}
+            else:
+                answer = await self._answer(await asyncio.wait_for(reader.readline(), _TIMEOUT), is_administrator)
             writer.write(json.dumps(answer).encode() + b"\n")
-            await asyncio.wait_for(writer.drain(), _TIMEOUT)
+            writer.close()  # otherwise a client that does not read could keep the end of the answer in the buffer
+            await asyncio.wait_for(writer.wait_closed(), _TIMEOUT)
         except (OSError, ValueError, TimeoutError):  # the client has disconnected, or neither sends nor reads
             writer.transport.abort()
         finally:
+            self._readers -= counted
             writer.close()
 
-    async def _answer(self, line: bytes, client: socket.socket) -> dict[str, Any]:
+    async def _answer(self, line: bytes, is_administrator: bool) -> dict[str, Any]:
         try:
             given = json.loads(line)
             name = given["request"]
-            if name != "status" and not _is_administrator(client):
+            if name != "status" and not is_administrator:
                 raise Denied("only root and the arbiter's user can do this", "run the command with sudo")
             return await self._requests[name](given)
         except ClientError as error:
@@ -84,6 +100,6 @@ class LocalSocket:
         return {"authority": self._server.registry.identity.authority.decode()}
 
 
-def _is_administrator(client: socket.socket) -> bool:
+def _uid_of(client: socket.socket) -> int:
     _, uid, _ = _UCRED.unpack(client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
-    return uid in (0, os.geteuid())
+    return int(uid)

@@ -90,7 +90,7 @@ class Registry:
         """Return a certificate for the first key of a cluster. Raises ClientError; the token stays valid."""
         async with self._changing:
             self._check_token(token)
-            certificate = await self._enroll(cluster, request, replace=False)
+            certificate = await self._enroll(cluster, request)
             self._tokens.remove(token)
             await self._save_tokens()
         self._log.info(f"cluster {cluster}: enrolled with a token")
@@ -152,26 +152,28 @@ class Registry:
             text = "the token is unknown, has expired or was already used"
             raise Denied(text, "create a new one on the arbiter's host: clusterd-qnetd invite")
 
-    async def enroll_new_key(self, cluster: str, request: bytes) -> bytes:
-        """Return a certificate for a further key of a cluster, whose current key the caller has. Raises ClientError."""
+    async def enroll_new_key(self, cluster: str, request: bytes, present: str) -> bytes:
+        """Return a certificate for a further key of a cluster. present: the caller's key. Raises ClientError."""
         async with self._changing:
-            certificate = await self._enroll(cluster, request, replace=True)
+            certificate = await self._enroll(cluster, request, present)
         self._log.info(f"cluster {cluster}: enrolled a new key, which becomes active with its first use")
         return certificate
 
     async def sign(self, cluster: str, request: bytes) -> bytes:
         """Return a certificate for a request that an administrator of this host has. Raises ClientError."""
         async with self._changing:
-            certificate = await self._enroll(cluster, request, replace=False)
+            certificate = await self._enroll(cluster, request)
         self._log.info(f"cluster {cluster}: enrolled by an administrator of this host")
         return certificate
 
-    async def _enroll(self, cluster: str, request: bytes, replace: bool) -> bytes:
-        """Sign a key and accept it from now on. replace: the cluster may already use another key."""
+    async def _enroll(self, cluster: str, request: bytes, present: str = "") -> bytes:
+        """Sign a key and accept it from now on. present: the key that it replaces, if any."""
         _check_name(cluster)
         certificate, key = await self._sign(cluster, request)
         found = self.clusters.get(cluster) or EnrolledCluster(time.time())
-        if found.key not in ("", key) and not replace:
+        if present and present != found.key:  # revoked while the request was waiting
+            raise Denied("the cluster's key has just been replaced or revoked", "run: clusterctl qdevice status")
+        if found.key not in ("", key) and not present:
             raise _name_in_use(cluster)
         self.clusters[cluster] = found.with_new_key(key)
         await self._save(cluster)

@@ -194,7 +194,9 @@ class ArbiterServer:
         connection, cluster = self._connections.get(asked.client), asked.cluster
         if connection is not None and asked.authorized and cluster == connection.cluster:
             if not connection.provisional:
-                return await self.registry.enroll_new_key(cluster, asked.request) if asked.request else b""
+                return (
+                    await self.registry.enroll_new_key(cluster, asked.request, connection.key) if asked.request else b""
+                )
             if asked.stage == Stage.CONFIRM:
                 await self.registry.confirm(cluster, connection.key)
                 self._on_confirmed(cluster, connection.key)

@@ -1,7 +1,7 @@
-"""Records cluster changes and their authors in the cluster log, which all nodes share.
+"""Finds out who runs a command. The daemon keeps the record (clusterd/handlers/record.py); a command only adds notes.
 
 If the web service runs a command for one of its users, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to
-the address of their browser.
+the address of their browser. The daemon takes the name from the user's credential instead.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from clusterd.client import ClientError
@@ -17,9 +16,6 @@ from clusterd.host.process_stat import read_stat
 
 if TYPE_CHECKING:
     from clusterd.client import Client
-
-WEB_REALM = "pve"
-"""The realm of the web interface's users in the cluster log. Users of the hosts have the realm `pam`."""
 
 
 def current_user() -> tuple[str, str]:
@@ -29,14 +25,12 @@ def current_user() -> tuple[str, str]:
     return os.environ.get("SUDO_USER") or user_name(), login_address()
 
 
-def is_web_user() -> bool:
-    """Return True if the web service runs this command for one of its users."""
-    return bool(os.environ.get("CLUSTERD_USER"))
-
-
-def account_name() -> str:
-    """Return the current user with the realm that knows them."""
-    return f"{current_user()[0]}@{WEB_REALM if is_web_user() else 'pam'}"
+def find_origin() -> str:
+    """Return the `origin` for a command's client: a web user's address, the login behind sudo or SSH, or ""."""
+    name, address = current_user()
+    if "CLUSTERD_USER" in os.environ:
+        return address
+    return f"{name} from {address}" if address else os.environ.get("SUDO_USER", "")
 
 
 def user_name() -> str:
@@ -62,12 +56,13 @@ def login_address() -> str:
     with contextlib.suppress(OSError, ValueError, IndexError):
         while not given and process > 1:
             process = read_stat(process).parent
-            words = Path(f"/proc/{process}/environ").read_bytes().split(b"\0")
+            with open(f"/proc/{process}/environ", "rb") as file:  # noqa: PTH123  # pathlib is slow to import
+                words = file.read().split(b"\0")
             given = next((one[15:] for one in words if one.startswith(b"SSH_CONNECTION=")), b"")
     return given.partition(b" ")[0].decode("ascii", "replace")
 
 
 def log(client: Client, text: str) -> None:
-    """Write an entry to the cluster log. Errors are ignored, because the change itself is already complete."""
+    """Note a step of this host that is no request to the daemon. Errors are ignored, because the step is complete."""
     with contextlib.suppress(ClientError):
-        client.write_log(f"{text} (by {describe_user()})", tag="clusterctl", user=account_name())
+        client.write_log(f"{text} (by {describe_user()})", tag="clusterctl", user=f"{user_name()}@pam")

@@ -10,11 +10,12 @@ for a node that is no longer listed, the authority and all certificates are repl
 from __future__ import annotations
 
 import datetime as dt
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from clusterd.admission import tokens
+from clusterd.admission import tokens, web_users
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
 from clusterd.host.deadlines import full_name
@@ -203,6 +204,8 @@ def transaction_steps(made: RenewalPlan) -> list[dict[str, Any]]:
     files: dict[str, bytes] = {}
     if made.authority is not None:
         files |= {AUTHORITY: made.authority.certificate, AUTHORITY_KEY: made.authority.key}
+    if made.revoked:  # a removed node could sign session tickets
+        files[web_users.SALT] = os.urandom(32).hex().encode() + b"\n"
     for name, pair in made.pairs.items():
         files |= {certificate_path(name): pair.certificate, key_path(name): pair.key}
     directories = sorted({path.rpartition("/")[0] for path in files} - {""})

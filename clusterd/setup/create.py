@@ -10,7 +10,7 @@ import contextlib
 import os
 import time
 
-from clusterd.admission import password
+from clusterd.admission import password, totp
 from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
@@ -122,13 +122,15 @@ def _report_leftovers(place: NodePaths, node: str, report: ReportStep) -> None:
 
 
 def set_password(client: Client, new: str) -> bool:
-    """Set the password for adding nodes. Return False if it is already set."""
+    """Set the password for adding nodes, and keep its second factor. Return False if it is already set."""
+    present, revision = b"", 0
     with contextlib.suppress(NotFound):
-        present = client.cat(password.PATH)["data"]
-        if password.was_checked(present) and password.matches(new, present):
+        found = client.cat(password.PATH)
+        present, revision = found["data"], found["revision"]
+        if password.was_checked(present) and password.matches(new, totp.password_part(present)):
             return False
     client.mkdir("priv", parents=True)
-    client.put(password.PATH, password.password_file(new))
+    client.cas(password.PATH, totp.keep_factor(present, password.password_file(new)), revision)
     return True
 
 

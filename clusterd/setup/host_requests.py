@@ -84,8 +84,9 @@ class Create(_Change):
     password: _Secret = Field("", repr=False)
 
     @property
-    def secret(self) -> str:
-        return self.password
+    def input(self) -> str:
+        """The command's standard input."""
+        return f"{self.password}\n" if self.password else ""
 
     def shown_words(self) -> list[str]:
         """Return the arguments of `clusterctl` for a terminal, where it prompts for secrets."""
@@ -102,6 +103,7 @@ class Join(_Change):
 
     member:      the address of a member, or the string from `clusterctl join-info`.
     secret:      a join token, or the cluster's password.
+    code:        from the second factor of `admin`, for the password.
     fingerprint: of the member's certificate. Tokens and the string contain it.
     force:       join despite local guests and clock differences.
     """
@@ -109,8 +111,14 @@ class Join(_Change):
     kind: Literal["join"] = "join"
     member: Annotated[str, StringConstraints(max_length=8192), AfterValidator(_member)]
     secret: _Secret = Field(repr=False, min_length=1)
+    code: Annotated[str, StringConstraints(pattern=r"^([0-9]{6})?$")] = Field("", repr=False)
     fingerprint: Annotated[str, StringConstraints(pattern=r"^([0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){31})?$")] = ""
     force: bool = False
+
+    @property
+    def input(self) -> str:
+        """The command's standard input."""
+        return f"{self.secret}\n{self.code}\n" if self.code else f"{self.secret}\n"
 
     def shown_words(self) -> list[str]:
         """See `Create.shown_words`."""
@@ -120,7 +128,8 @@ class Join(_Change):
     def words(self) -> list[str]:
         """See `Create.words`."""
         option = "--token-file" if tokens.is_token(self.secret.strip().upper()) else "--password-file"
-        return [*self.shown_words(), option, "-", *(["--dry-run"] if self.dry_run else [])]
+        code = ["--code-file", "-"] if self.code else []
+        return [*self.shown_words(), option, "-", *code, *(["--dry-run"] if self.dry_run else [])]
 
 
 class ListNetworks(_Strict):

@@ -32,6 +32,14 @@ Trust = Callable[[str], bool]
 """Returns True if a certificate with this fingerprint may be trusted."""
 
 
+class _Connection(http.client.HTTPConnection):
+    """An HTTPS connection that asks for no host name, so that a member presents the certificate from its cluster."""
+
+    def connect(self) -> None:
+        super().connect()
+        self.sock = _context().wrap_socket(self.sock)
+
+
 class HttpsClient:
     """A client for a member's web service.
 
@@ -56,7 +64,7 @@ class HttpsClient:
         return self._call("POST", path, json.dumps(body).encode())
 
     def _call(self, method: str, path: str, body: bytes | None) -> dict[str, Any]:
-        connection = http.client.HTTPSConnection(self.host, self.port, timeout=CONNECT_TIMEOUT, context=_context())
+        connection = _Connection(self.host, self.port, timeout=CONNECT_TIMEOUT)
         where = f"{self.host}, port {self.port}"
         try:
             connect_within(self.host, self.port, connection.connect)
@@ -101,7 +109,7 @@ def find_port(host: str, port: int) -> int:
     """
     if port != WEB_PORT:
         return port
-    probe = http.client.HTTPSConnection(host, port, timeout=CONNECT_TIMEOUT, context=_context())
+    probe = _Connection(host, port, timeout=CONNECT_TIMEOUT)
     try:
         connect_within(host, port, probe.connect)
         server = _exchange(probe, "HEAD", "/", None, CONNECT_TIMEOUT)[0].getheader("Server", "")
@@ -133,7 +141,7 @@ def connect_within(host: str, port: int, connect: Callable[[], _T]) -> _T:
 
 
 def _exchange(
-    connection: http.client.HTTPSConnection, method: str, path: str, body: bytes | None, seconds: float | None = None
+    connection: _Connection, method: str, path: str, body: bytes | None, seconds: float | None = None
 ) -> tuple[http.client.HTTPResponse, bytes]:
     """Send a request and read the whole reply within `seconds`, by default TIMEOUT, however slowly it arrives.
 

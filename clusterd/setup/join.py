@@ -23,6 +23,7 @@ from typing import Any
 
 from cfs.limits import LEVEL
 from clusterd import __version__
+from clusterd.admission import tokens
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
 from clusterd.admission.checks import JOIN_VERSION
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Denied, Failed, NotFound, UsageError
@@ -59,6 +60,7 @@ class JoinRequest:
 
     links:  link -> this host's address, for the links given by the user.
     secret: a token or the cluster's password.
+    code:   from the second factor of `admin`, for the password.
     """
 
     name: str
@@ -67,6 +69,7 @@ class JoinRequest:
     nodeid: int | None = None
     votes: int = 1
     force: bool = False
+    code: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,6 +241,7 @@ class JoinAttempt:
             "version": __version__,
             "skew": self._skew,
             "guests": list(guests),
+            **({"code": request.code} if request.code else {}),
             **({"level": LEVEL} if self._reports_level else {}),
         }
 
@@ -301,6 +305,8 @@ class JoinAttempt:
             with Client(self._place.socket, name="clusterctl") as client:
                 with contextlib.suppress(NotFound):
                     client.remove(f"{JOINING_FOLDER}/{request.name}")
+                    if tokens.is_token(request.secret):
+                        client.remove(tokens.used_path(tokens.token_path(request.secret)))
                 create.make_node_directories(client, request.name)
                 for made in certificate_renewal.renew_certificates(client):
                     self._report(f"created {made}")

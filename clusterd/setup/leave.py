@@ -37,7 +37,7 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
-from clusterd.setup import audit, certificate_renewal, create, quorum_device, ssh_keys
+from clusterd.setup import audit, certificate_renewal, create, own_certificate, quorum_device, ssh_keys
 from clusterd.setup.config_edit import (
     change_config,
     change_votes,
@@ -153,11 +153,10 @@ def remove_node(
         check_node_change(client, partial(amend.remove_node, node=node["id"]))
     if confirm(node):
         remove_from_nodelist(client, node, report)
-        audit.log(client, f"{name} (id {node['id']}) was removed from the cluster")
         try:
             for reason in certificate_renewal.renew_certificates(client, replace=True):
                 report(f"created {reason}")
-            if made := quorum_device.renew_key(client):
+            if made := quorum_device.renew_key(client, replace=True):
                 report(f"created {made}")
             ssh_keys.forget_removed_nodes(client)
         except ClientError as error:  # the removal itself is complete
@@ -273,6 +272,7 @@ def leave_cluster(place: NodePaths, alone: bool, report: ReportStep) -> str:
     with Client(place.socket, name="clusterctl") as client:
         create.wait_until_writable(client, create.WRITABLE_TIMEOUT)
         _forget_secrets(client)
+        own_certificate.remove_others(client, name)
         service.wait_for_companions(place)
         certificate_renewal.renew_certificates(client, replace=True)
         ssh_keys.forget_removed_nodes(client)

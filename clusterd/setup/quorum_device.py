@@ -292,10 +292,11 @@ def remove(client: Client, report: ReportStep) -> None:
     report("removed the quorum device from corosync.conf")
 
 
-def renew_key(client: Client, dry_run: bool = False) -> str:
+def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> str:
     """Replace the cluster's key for the arbiter if a removed node has it. Return what was created and why, or "".
 
     dry_run: only return that text.
+    replace: do so even if the file names no removed node, which could have deleted its own line.
     Raises a ClientError if the arbiter cannot be reached. The daemon then tries again later.
     """
     present, revision = read_credentials(client)
@@ -304,7 +305,7 @@ def renew_key(client: Client, dry_run: bool = False) -> str:
     text = client.config_text()["text"].encode()
     config = load_config(text, NodeSelector(id=client.status()["node"]["id"]), active=True)
     listed, where = node_keys(config), config.device
-    if where is None or present.nodes <= listed or not present.nodes:
+    if where is None or (present.nodes <= listed and not replace) or not present.nodes:
         return ""
     if not dry_run:
         device = client.status().get("qdevice")
@@ -386,7 +387,7 @@ def _rollback(
             with contextlib.suppress(ClientError):
                 confirm()
                 return
-        with Client(client.path, name="clusterctl", credential=client.credential) as own:
+        with Client(client.path, name="clusterctl", credential=client.credential, origin=client.origin) as own:
             _restore(own, before, had, new, lambda _: None)
 
     def finish() -> None:

@@ -1,42 +1,42 @@
 """Lets SSH on this host use the keys in the tree (ssh_keys.py).
 
-SSH reads two more files than an administrator usually edits. Links from there to the tree leave the host's own files as
-they are, and their keys remain valid while /etc/pve is not mounted:
+SSH reads two more files than an administrator usually edits. They get copies of the keys that root has confirmed
+(clusterd/host/ssh_copies.py), so the host's own files stay as they are:
 
-    /etc/ssh/ssh_known_hosts2     -> /etc/pve/priv/known_hosts
-    /root/.ssh/authorized_keys2   -> /etc/pve/priv/authorized_keys
+    /etc/ssh/ssh_known_hosts2     from priv/known_hosts
+    /root/.ssh/authorized_keys2   from priv/authorized_keys
 """
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import os
 import pwd
 import shutil
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from clusterd.client import Client, Failed
+from clusterd.host import ssh_copies
 from clusterd.host.deadlines import full_name, run_command
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS, home
 from clusterd.setup.processes.service import MOUNT
-from clusterd.setup.ssh_keys import AUTHORIZED_KEYS, KNOWN_HOSTS, NodeKeys, share_keys
+from clusterd.setup.ssh_keys import NodeKeys, share_keys
 
-SERVER = Path("/etc/ssh")
 CIPHERS = "aes128-ctr,aes192-ctr,aes256-ctr,aes128-gcm@openssh.com,aes256-gcm@openssh.com,chacha20-poly1305@openssh.com"
 """Most processors encrypt AES faster than ChaCha20, which is SSH's default. That matters for migrations."""
 _LOGIN_KEYS = ("id_rsa", "id_ecdsa", "id_ed25519")
+_MAX_NEW = 300  # keys; nobody would check more
 QUIET = "case $- in *i*) ;; *) return;; esac"
 """The line with which a login file ends early for programs."""
 
 
-def home() -> Path:
-    """Return the directory with the SSH files of root."""
-    return Path(pwd.getpwuid(0).pw_dir, ".ssh")
-
-
-def share(client: Client, dry_run: bool = False) -> list[str]:
+def share(client: Client, confirm: Callable[[list[str]], None], dry_run: bool = False) -> list[str]:
     """Set up SSH between this host and the other nodes, and return a phrase for each thing that was created.
 
+    confirm: gets a line for each key that this host is about to trust, and raises an error to prevent that.
     Raises Failed, OSError, and the same errors as a write to the tree.
     """
     made = []
@@ -49,14 +49,18 @@ def share(client: Client, dry_run: bool = False) -> list[str]:
             keys = read_keys(me["name"], names)
     if keys is None or share_keys(client, keys, dry_run):
         made.append(f"an entry for {me['name']} in {MOUNT / KNOWN_HOSTS} and {MOUNT / AUTHORIZED_KEYS}")
-    return [*made, *use_tree(dry_run)]
+    files = client.files([KNOWN_HOSTS, AUTHORIZED_KEYS], linearizable=not dry_run)["files"]
+    texts = {file["path"]: file["data"].decode(errors="replace") for file in files}
+    return [*made, *copy_keys(texts, keys, confirm, dry_run)]
 
 
 def read_keys(node: str, names: Iterable[str]) -> NodeKeys | None:
     """Return the keys of this host, or None if root has no key yet. Raises Failed and OSError."""
-    found = [key for path in sorted(SERVER.glob("ssh_host_*_key.pub")) if (key := _read_key(path))]
+    found = [key for path in sorted(ssh_copies.SERVER.glob("ssh_host_*_key.pub")) if (key := _read_key(path))]
     if not found:
-        raise Failed(f"this host has no SSH server: {SERVER} contains no host keys", "install openssh-server")
+        raise Failed(
+            f"this host has no SSH server: {ssh_copies.SERVER} contains no host keys", "install openssh-server"
+        )
     for name in _LOGIN_KEYS:
         if (path := home() / f"{name}.pub").exists() and (mine := _read_key(path)):
             return NodeKeys(node, tuple(names), tuple(found), mine)
@@ -74,20 +78,50 @@ def create_root_key() -> None:
         raise Failed(f"cannot create a key for root: {(done.stderr or done.stdout).strip()}")
 
 
-def use_tree(dry_run: bool = False) -> list[str]:
-    """Let SSH read the keys in the tree, and return a phrase for each change. Raises Failed and OSError."""
+def find_old_links() -> list[Path]:
+    """Return the links to the tree that version 0.3 has created instead of copies. Raises OSError."""
+    return [path for source, path in ssh_copies.list_copies().items() if _is_link(path, source)]
+
+
+def _is_link(path: Path, source: str) -> bool:
+    return path.is_symlink() and path.readlink() == MOUNT / source
+
+
+def _describe(source: str, key: str, comment: str) -> str:
+    """Return what a line of a file permits, with the key's fingerprint as `ssh-keygen -l` shows it."""
+    digest = base64.b64encode(hashlib.sha256(base64.b64decode(key.split()[-1])).digest()).decode().rstrip("=")
+    return f"SHA256:{digest}  " + (f"host {key.split()[0]}" if source == KNOWN_HOSTS else f"login {comment}")
+
+
+def copy_keys(
+    texts: dict[str, str], own: NodeKeys | None, confirm: Callable[[list[str]], None], dry_run: bool = False
+) -> list[str]:
+    """Let SSH use the keys in the tree, and return a phrase for each change. Raises Failed and OSError.
+
+    texts: the files of the tree, by path.
+    own:   the keys of this host, which need no confirmation. See `share`.
+    """
+    changes, new = {}, []
+    mine = {KNOWN_HOSTS: own.host_keys, AUTHORIZED_KEYS: (own.root_key,)} if own else {}
+    for source, path in ssh_copies.list_copies().items():
+        if _is_link(path.with_name(path.name.removesuffix("2")), source) and not _is_link(path, source):
+            continue  # Proxmox VE has linked the main file
+        copied, wanted = ssh_copies.read_copy(source), ssh_copies.plain_keys(source, texts.get(source, ""))
+        if copied is None and os.path.lexists(path) and not _is_link(path, source):
+            raise Failed(f"{path} already exists", f"add its lines to {path.name.removesuffix('2')}, then delete it")
+        if copied != wanted:
+            changes[source] = wanted
+        unknown = [key for key in wanted if key not in (copied or ()) and not key.endswith(mine.get(source, ()))]
+        new += [_describe(source, key, wanted[key]) for key in unknown]
+    if len(new) > _MAX_NEW:
+        raise Failed(f"there are {len(new)} new SSH keys", f"check {MOUNT / AUTHORIZED_KEYS} and {MOUNT / KNOWN_HOSTS}")
+    if new:
+        confirm(new)
     made = []
-    for path, target in ((SERVER / "ssh_known_hosts2", KNOWN_HOSTS), (home() / "authorized_keys2", AUTHORIZED_KEYS)):
-        target_path = MOUNT / target
-        links = (path, path.with_name(path.name.removesuffix("2")))  # Proxmox VE replaces the second one
-        if any(one.is_symlink() and one.readlink() == target_path for one in links):
-            continue
-        if os.path.lexists(path):
-            raise Failed(f"{path} already exists", f"add its lines to {target_path}, then delete it")
+    for source, wanted in changes.items():
         if not dry_run:
-            path.parent.mkdir(mode=0o700, exist_ok=True)
-            path.symlink_to(target_path)
-        made.append(f"a link from {path} to {target_path}")
+            ssh_copies.write_copy(source, wanted.items())
+        made.append(f"{ssh_copies.list_copies()[source]}, with the keys in {MOUNT / source}")
     config = home() / "config"
     if not os.path.lexists(config):
         if not dry_run:
@@ -95,6 +129,16 @@ def use_tree(dry_run: bool = False) -> list[str]:
             config.chmod(0o640)
         made.append(f"{config}, which prefers AES")
     return made
+
+
+def find_skipped(client: Client) -> Iterator[str]:
+    """Yield a sentence for each file in the tree of which some lines are not copied."""
+    for file in client.files([KNOWN_HOSTS, AUTHORIZED_KEYS])["files"]:
+        source, lines = file["path"], file["data"].decode(errors="replace").split("\n")
+        odd = [one for one in lines if one.strip()[:1] not in ("", "#") and not ssh_copies.plain_keys(source, one)]
+        if odd and ssh_copies.read_copy(source) is not None:
+            own = str(ssh_copies.list_copies()[source]).removesuffix("2")
+            yield f"lines with options or patterns in {MOUNT / source} are not copied: if you need them, use {own}"
 
 
 def find_problems() -> Iterator[str]:

@@ -5,7 +5,7 @@ that Proxmox VE uses:
 
     nodes/NAME/ssh_known_hosts   the host keys of the node called NAME
     priv/known_hosts             the host keys of all nodes, under their names and addresses
-    priv/authorized_keys         the keys that may log in as root on every node
+    priv/authorized_keys         the keys that are to log in as root on every node
 
 ssh_host.py lets SSH on this host use them.
 """
@@ -17,8 +17,8 @@ from dataclasses import dataclass
 
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.handlers.certificate_paths import RENAMING
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
 
-KNOWN_HOSTS, AUTHORIZED_KEYS = "priv/known_hosts", "priv/authorized_keys"
 _TRIES = 5
 """Maximum number of attempts if other nodes change the files at the same time."""
 

@@ -43,7 +43,7 @@ SLACK = 256 << 10
 """Bytes by which the file may exceed twice the size of the log."""
 MAX_UNSAVED = 10_000
 """Maximum number of new entries that wait for a slow disk. Beyond it, the whole file is replaced."""
-MAX_RECORD = 256 << 10  # more than one node's whole log
+MAX_RECORD = 256 << 10  # far more than a message with entries
 _SIZE = struct.Struct("!I")
 
 

@@ -45,6 +45,7 @@ IDENTITY = "identity.key"
 """Only the spare of this name is in the state directory."""
 RING_SEQ = ring_seq_reserve.NAME
 ENDED_SESSIONS, ADDRESSES = "ended-sessions", "addresses"
+USED_CODES, KNOWN_ADDRESSES = "used-codes", "known-addresses"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +89,7 @@ RECORDS = {
         "the configuration before an unconfirmed change; this node cannot roll it back",
     ),
 }
-SPARED = (*RECORDS, key_files.NAME, last_config.NAME, ENDED_SESSIONS, ADDRESSES)
+SPARED = (*RECORDS, key_files.NAME, last_config.NAME, ENDED_SESSIONS, ADDRESSES, USED_CODES, KNOWN_ADDRESSES)
 """The state files that have a spare. Only those in RECORDS contain something that the node has promised."""
 
 

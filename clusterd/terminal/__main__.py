@@ -17,12 +17,12 @@ from clusterd import __version__
 from clusterd.client import Client, ClientError, Denied, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import configure_logging
-from clusterd.setup.audit import WEB_REALM
 from clusterd.terminal.messages import MAX_LINE, InvalidMessage, Opening
 from clusterd.terminal.session import Session
 
 LOGIN = "/bin/login"
 _OPENING_TIMEOUT = 10.0
+_NAME = "clusterd-terminal"
 _RECORD_WITHIN = 60.0
 """Seconds within which the end is recorded, because the daemon may be restarting."""
 
@@ -75,18 +75,22 @@ def receive_opening(browser: socket.socket) -> Opening:
 
 
 def record_start(path: str, opening: Opening) -> str:
-    """Write to the cluster log that a user opens a terminal, and return the user's name.
+    """Write to the cluster log that a user opens a terminal, and return the user's account.
 
     Raises Denied if terminals are off or the user is not an administrator, and other ClientErrors.
     """
-    with Client(path, name="clusterd-terminal", credential=opening.credential) as client:
+    with Client(path, name="clusterd-terminal", credential=opening.credential, origin=opening.address) as client:
         if not client.status()["cluster"].get("terminal"):
             raise Denied(
                 "Terminals in the web interface are off.", "To turn them on, run: clusterctl set web.terminal on"
             )
         user = client.connect().user
-        client.write_log(f"a terminal was opened (by {user} from {opening.address})", user=f"{user}@{WEB_REALM}")
-        return user
+        if "write" not in client.connect().may:
+            raise Denied(f"{user} may not open a terminal", "log in as a user with the role admin")
+    account = f"{user}@{'token' if opening.credential.count(':') == 1 else 'pve'}"
+    with Client(path, name=_NAME) as client:
+        client.write_log(f"a terminal was opened (by {account} from {opening.address})", tag=_NAME, user=account)
+    return account
 
 
 def record_end(path: str, address: str, user: str, seconds: float) -> None:
@@ -97,7 +101,7 @@ def record_end(path: str, address: str, user: str, seconds: float) -> None:
     while time.monotonic() < deadline:
         with contextlib.suppress(NoDaemon), Client(path, name="clusterd-terminal") as client:
             text = f"a terminal was closed after {duration} (by {user} from {address})"
-            client.write_log(text, user=f"{user}@{WEB_REALM}")
+            client.write_log(text, tag=_NAME, user=user)
             return
         time.sleep(1.0)
 

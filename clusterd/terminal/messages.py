@@ -35,7 +35,7 @@ class Opening(NamedTuple):
         if not isinstance(credential, str) or not credential:
             raise InvalidMessage("the first message does not name a user")
         try:
-            return cls(credential, str(ipaddress.ip_address(str(address))))
+            return cls(credential, str(ipaddress.ip_address(str(address).partition("%")[0])))
         except ValueError:
             raise InvalidMessage("the first message has no address") from None
 

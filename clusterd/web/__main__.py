@@ -10,10 +10,10 @@ import argparse
 import asyncio
 import contextlib
 import logging
+import os
 import signal
 import socket
 import sys
-from asyncio import constants
 from collections.abc import Generator
 
 import uvicorn
@@ -23,7 +23,7 @@ from clusterd import __version__
 from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.handlers.certificate_paths import CONFIGURATION, certificate_path
+from clusterd.handlers.certificate_paths import CONFIGURATION, certificate_path, own_certificate_path
 from clusterd.host import proxmox
 from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.memory import release_startup_memory
@@ -31,17 +31,21 @@ from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
 from clusterd.setup import discovery
 from clusterd.web import limits
-from clusterd.web.app import make_app
+from clusterd.web.app import MAX_HEAD, make_app
 from clusterd.web.changes import Changes
 from clusterd.web.discovery import DiscoveryServer, serve_discovery
+from clusterd.web.entrance import Entrance
+from clusterd.web.proxies import Forwarding, Proxies
 from clusterd.web.routes import all_routes
 from clusterd.web.terminal import MAX_MESSAGE
-from clusterd.web.tls import Identity
+from clusterd.web.tls import Identity, report_unraisable
 from transport.core import Log
 from transport.io.failures import log_failure
 
 _RETRY, _RENEW = 1.0, 600.0
 """Seconds until the next check for a new certificate: after a failure, and after a success."""
+_AWAIT_KEY = 3.0
+"""The same while the own certificate cannot be used. Its key may be written next, which this service cannot watch."""
 _FIRST_CERTIFICATE = 5.0
 """Seconds for which the first connections wait for the certificate, so that pages open while a node is starting."""
 _LASTING = 5
@@ -60,42 +64,62 @@ def arguments() -> argparse.ArgumentParser:
     add("--port", type=int, default=proxmox.web_port(), metavar="N", help=f"TCP port to listen on (default: {ports})")
     add("--address", default="", metavar="ADDR", help="address to listen on (default: all addresses)")
     add("--fd", type=int, metavar="N", help="inherited listening socket to use instead of --address and --port")
+    add(
+        "--proxies",
+        type=_parse_proxies,
+        default=os.environ.get("CLUSTERD_WEB_PROXIES", ""),
+        metavar="ADDR,...",
+        help="addresses or networks of reverse proxies whose header X-Forwarded-For is believed "
+        "(default: $CLUSTERD_WEB_PROXIES, or none)",
+    )
+    add(
+        "--names",
+        type=lambda text: text.replace(",", " ").split(),
+        default=os.environ.get("CLUSTERD_WEB_NAMES", ""),
+        metavar="NAME,...",
+        help="host names for browsers, beside those in the certificates (default: $CLUSTERD_WEB_NAMES, or none)",
+    )
     add_level_option(parser)
     add("--version", action="version", version=f"clusterd-web {__version__}")
     return parser
 
 
+def _parse_proxies(text: str) -> Proxies:
+    try:
+        return Proxies(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{error}; check CLUSTERD_WEB_PROXIES") from None
+
+
 def main(argv: list[str] | None = None) -> int:
     options = arguments().parse_args(argv)
     log = configure_logging(options.log_level)
+    sys.unraisablehook = report_unraisable
     try:
         inherited = None if options.fd is None else socket.socket(fileno=options.fd)
-        listening = limits.LimitedSocket(inherited or listen(options.address, options.port))
+        listening = limits.LimitedSocket(inherited or listen(options.address, options.port), options.proxies)
     except OSError as error:
         where = f"{options.address or 'all addresses'}, port {options.port}"
         log.error(f"cannot listen on {where}: {error.strerror}")
         return 1
-    return asyncio.run(serve(listening, options.socket, log))
+    return asyncio.run(serve(listening, options.socket, options.names, log))
 
 
-async def serve(listening: limits.LimitedSocket, path: str, log: Log) -> int:
-    """Serve until the process receives a signal. Return the exit code."""
+async def serve(listening: limits.LimitedSocket, path: str, names: list[str], log: Log) -> int:
+    """Serve until the process receives a signal. Return the exit code. names: further host names of this node."""
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
-    # uvicorn has no options for these timeouts, and asyncio's defaults of up to one minute are too long.
-    vars(constants)["SSL_HANDSHAKE_TIMEOUT"] = limits.HANDSHAKE_TIMEOUT
-    vars(constants)["SSL_SHUTDOWN_TIMEOUT"] = limits.SHUTDOWN_TIMEOUT
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     notify = Notifier()
     address, port = listening.getsockname()[:2]
     udp_port = WEB_PORT if port == proxmox.web_port() else port  # pveproxy only uses TCP
     async with AsyncClient(path, name="clusterd-web") as client, serve_discovery(address, udp_port) as discovery_server:
-        identity = Identity()
+        identity = Identity(names)
         renewing = log_failure(loop.create_task(_keep_certificate_current(identity, client, discovery_server, log)))
         changes = Changes(client)
         following = log_failure(loop.create_task(changes.follow()))
         app = make_app(all_routes(path, client, changes, listening.admit), identity.is_own_name)
-        server = Server(app, identity)
+        server = Server(Forwarding(app, listening.proxies, listening.count_for_client), identity)
         release_startup_memory()
         notify.ready("listening")
         log.info(f"listening on port {port}")
@@ -119,6 +143,7 @@ async def _keep_certificate_current(
         try:
             status = await client.status()  # names can change while the client is connected
             cluster, node = status["cluster"], status["node"]["name"]
+            identity.nodes = status["nodes"]
             if await identity.refresh(client):
                 log.info("certificate: loaded")
             alone = cluster.get("standalone")  # not in a cluster
@@ -126,7 +151,8 @@ async def _keep_certificate_current(
                 b"" if alone else discovery.encode_reply(cluster["name"], node, identity.cluster_mark)
             )
             failures = 0
-            await _wait_for_change(client, node, status["store"]["revision"])
+            seconds = _AWAIT_KEY if identity.own_problem else _RENEW
+            await _wait_for_change(client, node, status["store"]["revision"], seconds)
         except ClientError as error:
             failures += 1
             if failures == _LASTING:
@@ -134,8 +160,8 @@ async def _keep_certificate_current(
             await asyncio.sleep(_RETRY)
 
 
-async def _wait_for_change(client: AsyncClient, node: str, revision: int) -> None:
-    """Wait for up to _RENEW seconds until a certificate or configuration newer than `revision` is in the tree.
+async def _wait_for_change(client: AsyncClient, node: str, revision: int, seconds: float) -> None:
+    """Wait for up to `seconds` until a certificate or configuration newer than `revision` is in the tree.
 
     A new configuration may change the names of the node and the cluster. Raises ClientError.
     """
@@ -143,9 +169,10 @@ async def _wait_for_change(client: AsyncClient, node: str, revision: int) -> Non
     async def another(path: str) -> None:
         await anext(client.watch(path, revision, reconnect=False))
 
-    watching = [asyncio.create_task(another(path)) for path in (certificate_path(node), CONFIGURATION)]
+    paths = certificate_path(node), own_certificate_path(node), CONFIGURATION
+    watching = [asyncio.create_task(another(path)) for path in paths]
     try:
-        done, _ = await asyncio.wait(watching, timeout=_RENEW, return_when=asyncio.FIRST_COMPLETED)
+        done, _ = await asyncio.wait(watching, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         for one in done:
             one.result()
     finally:
@@ -167,16 +194,16 @@ class Server(uvicorn.Server):
             log_config=None,
             access_log=False,
             server_header=False,
-            proxy_headers=False,  # count wrong passwords by the real address, not by one from a header
+            proxy_headers=False,  # see proxies.py
             lifespan="off",
             headers=[("Connection", "close")],
             timeout_graceful_shutdown=2,  # do not wait for hosts that have been switched off
-            backlog=64,  # also the number of connections that asyncio accepts before it handles other events
-            h11_max_incomplete_event_size=16384,
+            h11_max_incomplete_event_size=MAX_HEAD,
         )
         config.load()
         config.ssl = identity.context
         self._identity = identity
+        self._entrances: list[Entrance] = []
         self._stopping = asyncio.Event()
         logging.getLogger("uvicorn").setLevel(logging.ERROR)  # uvicorn logs a warning for every malformed request
         super().__init__(config)
@@ -186,6 +213,24 @@ class Server(uvicorn.Server):
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._identity.loaded.wait(), _FIRST_CERTIFICATE)
         await self.serve([listening])
+
+    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        """Accept connections through an Entrance, because uvicorn can serve only one of HTTP and HTTPS on a port."""
+        await super().startup([])
+        self._entrances = [
+            Entrance(
+                listening,
+                lambda: limits.LimitedConnection(self.config, self.server_state, self.lifespan.state),
+                lambda address: self.config.ssl and self._identity.context_for(address),
+                lambda name: name == "localhost" or self._identity.is_own_name(name),
+            )
+            for listening in sockets or ()
+        ]
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        for entrance in self._entrances:
+            await entrance.close()
+        await super().shutdown(sockets)
 
     def stop(self) -> None:
         """Let `serve` close the connections and return."""

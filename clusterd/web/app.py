@@ -21,7 +21,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocketClose
 
-from clusterd.client import ClientError, Denied
+from clusterd.client import ClientError, Denied, UsageError
 from clusterd.web.endpoints import http_status
 
 HERE = Path(__file__).parent
@@ -55,6 +55,8 @@ To add a host to this cluster, run this command on one of its nodes, and follow 
   clusterctl join-token
 """
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+MAX_HEAD = 16 * 1024
+"""Maximum number of bytes in the address and the headers of a request together."""
 
 
 def make_app(routes: list[BaseRoute], is_own_name: Callable[[str], bool]) -> ASGIApp:
@@ -88,8 +90,9 @@ class Protection:
         self._is_own_name = is_own_name
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        too_large = _size_of_head(scope) > MAX_HEAD
         if scope["type"] == "websocket":
-            refused = self._find_refusal(HTTPConnection(scope), changes=True)
+            refused = too_large or self._find_refusal(HTTPConnection(scope), changes=True)
             await (WebSocketClose() if refused else self._app)(scope, receive, send)
             return
         request = Request(scope)
@@ -102,9 +105,11 @@ class Protection:
                 ]
             await send(message)
 
-        refusal = self._find_refusal(request, request.method not in SAFE_METHODS)
-        if refusal:
-            await _refuse(request, refusal)(scope, receive, send_protected)
+        if too_large:
+            error = UsageError(f"the address and headers of this request are larger than {MAX_HEAD} bytes")
+            await _refuse(request, error, 400)(scope, receive, send_protected)
+        elif refusal := self._find_refusal(request, request.method not in SAFE_METHODS):
+            await _refuse(request, Denied(refusal), 403)(scope, receive, send_protected)
         else:
             await self._app(scope, receive, send_protected)
 
@@ -127,10 +132,16 @@ class Protection:
         return "this request came from another website and was refused"
 
 
-def _refuse(request: Request, text: str) -> Response:
+def _size_of_head(scope: Scope) -> int:
+    """Return the size in bytes. The HTTP parser limits only a head that arrives in several pieces."""
+    headers = sum(len(name) + len(value) for name, value in scope["headers"])
+    return len(scope["path"]) + len(scope["query_string"]) + headers
+
+
+def _refuse(request: Request, error: ClientError, status: int) -> Response:
     if request.scope["path"].startswith("/api/"):
-        return JSONResponse({"error": Denied(text).as_dict()}, 403)
-    return PlainTextResponse(f"{text}\n", 403)
+        return JSONResponse({"error": error.as_dict()}, status)
+    return PlainTextResponse(f"{error.message}\n", status)
 
 
 def _is_same_origin(request: HTTPConnection) -> bool:

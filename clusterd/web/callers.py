@@ -14,6 +14,7 @@ from starlette.responses import Response
 
 from clusterd.client import AsyncClient, Denied
 from clusterd.web.requests import address_of
+from clusterd.web.revocation import wait_until_revoked
 
 COOKIE = "__Host-clusterd"
 """Browsers accept a cookie with this prefix only from an HTTPS server, and send it back only to that server."""
@@ -59,10 +60,15 @@ class Callers:
     @contextlib.asynccontextmanager
     async def client_for(self, request: HTTPConnection) -> AsyncIterator[AsyncClient]:
         """Connect to the daemon with the permissions of the request's user. Raises NotLoggedIn and ClientError."""
-        async with AsyncClient(self._path, name="clusterd-web", credential=credential_of(request)) as client:
+        credential, address = credential_of(request), address_of(request)
+        async with AsyncClient(self._path, name="clusterd-web", credential=credential, origin=address) as client:
             await client.connect()
-            self._on_admitted(address_of(request))
+            self._on_admitted(address)
             yield client
+
+    async def wait_until_revoked(self, request: HTTPConnection, permission: str) -> None:
+        """Return when the request's user no longer has a permission: "read" or "write"."""
+        await wait_until_revoked(self._path, credential_of(request), permission)
 
 
 def start_session(response: Response, ticket: str) -> None:

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 
-from starlette.requests import Request
 from starlette.responses import StreamingResponse
 
 from clusterd.client import AsyncClient, ClientError
@@ -20,7 +19,7 @@ MIN_INTERVAL = 1.0
 FIGURES = 5.0
 """Seconds after which pages are notified even without an event, because latencies and loads change all the time."""
 _RETRY = 1.0
-_LIFETIME = 600.0  # then the browser connects again, and its session is checked
+_LIFETIME = 600.0  # then the browser connects again
 
 
 class Changes:
@@ -77,13 +76,20 @@ class Changes:
             await asyncio.sleep(MIN_INTERVAL)
 
 
-def stream(_: Request, changes: Changes) -> StreamingResponse:
-    """Return server-sent events: one for each number."""
+def stream(changes: Changes, wait_until_revoked: Callable[[], Awaitable[object]]) -> StreamingResponse:
+    """Return server-sent events, one for each number, until the user's session ends."""
 
     async def events() -> AsyncIterator[str]:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_LIFETIME):
-                async for number in changes.numbers():
-                    yield f"data: {number}\n\n"
+        revoked = asyncio.ensure_future(wait_until_revoked())
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_LIFETIME):
+                    async for number in changes.numbers():  # at least every FIGURES seconds
+                        if revoked.done():
+                            revoked.result()
+                            return
+                        yield f"data: {number}\n\n"
+        finally:
+            revoked.cancel()
 
     return StreamingResponse(events(), media_type="text/event-stream", headers={"cache-control": "no-store"})

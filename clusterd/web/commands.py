@@ -36,7 +36,9 @@ TIMEOUT = 900.0
 """Seconds after which a command is killed. Only those that copy large amounts of data need longer."""
 
 LAST_SECONDS = 6.0
-"""Seconds for which a stopping web service waits for running commands. Its systemd unit allows for that."""
+"""Seconds for which a logout or a stopping web service waits for running commands. Its systemd unit allows for that."""
+LAST_SHOWN = 600.0
+"""Seconds from the start of a command during which its browser can see it without a valid session."""
 
 _UNKNOWN = EXIT_STATUS["OUTCOME_UNKNOWN"]
 _NOT_ASKED = [EXIT_STATUS[code] for code in ("NO_DAEMON", "NO_QUORUM", "DENIED", "TIMEOUT")]
@@ -66,6 +68,7 @@ class Command:
     again:  the arguments with which the command can be repeated if its outcome is unknown. They contain an operation
             id, so the change is made at most once.
     asked:  an earlier attempt with the same operation id ended with an unknown outcome.
+    session: the name of the session that has started it.
     """
 
     user: str
@@ -73,6 +76,7 @@ class Command:
     about: Mapping[str, str]
     again: Sequence[str] = ()
     asked: bool = False
+    session: str = field(default="", repr=False)
     id: str = field(default_factory=lambda: secrets.token_urlsafe(12))
     started: float = field(default_factory=time.time)
     output: bytearray = field(default_factory=bytearray)
@@ -121,6 +125,13 @@ class Commands:
             raise NotFound("this command's output is no longer available", "see the history for its effects")
         return command
 
+    def find_last(self, ident: str, ticket: str) -> Command | None:
+        """Return a recent command that was started in the session of this ticket, which need not be valid any more."""
+        command = self._kept.get(ident)
+        if command is None or command.session != _session_of(ticket) or time.time() > command.started + LAST_SHOWN:
+            return None
+        return command
+
     def start(
         self,
         caller: Caller,
@@ -146,7 +157,9 @@ class Commands:
         _check_words(words)
         if len(self._tasks) >= MAX_RUNNING:
             raise LimitExceeded(f"{MAX_RUNNING} commands are still running", "wait until one has ended")
-        command = Command(caller.name, line, about or {}, words if repeatable else (), asked)
+        command = Command(
+            caller.name, line, about or {}, words if repeatable else (), asked, _session_of(caller.credential)
+        )
         self._kept[command.id] = command
         ended = [ident for ident, one in self._kept.items() if one.status is not None]
         for ident in ended[: max(0, len(self._kept) - MAX_KEPT)]:

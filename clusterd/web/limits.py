@@ -3,6 +3,8 @@
 A connection ends after one request, which must arrive in time. At the limit, a new connection is not refused, but
 replaces an old one: the oldest from the address with the most connections, in the network with the most. Connections of
 hosts and users that have sent a valid secret are replaced last.
+
+A connection from a listed reverse proxy counts for the proxy's client as soon as its request has named that.
 """
 
 from __future__ import annotations
@@ -14,14 +16,15 @@ import time
 from collections import Counter
 from email.utils import formatdate
 from typing import Any, NamedTuple
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from clusterd.admission.rate_limit import canonical_address, counted_address, counted_network
+from clusterd.web.proxies import Proxies
 
 HANDSHAKE_TIMEOUT = 10.0
-"""Maximum duration of the TLS handshake in seconds."""
+"""Seconds from accepting a connection until its TLS handshake must be complete."""
 SHUTDOWN_TIMEOUT = 5.0
 """Seconds to wait for the client to close the connection after the response."""
 REQUEST_TIMEOUT = 10.0
@@ -52,9 +55,11 @@ class LimitedSocket(socket.socket):
     Connections are counted before TLS starts, because a client that never starts TLS has no protocol object.
     """
 
-    def __init__(self, listening: socket.socket) -> None:
+    def __init__(self, listening: socket.socket, proxies: Proxies | None = None) -> None:
         """Take over a listening socket."""
         super().__init__(fileno=listening.detach())
+        self.proxies = proxies or Proxies()
+        self._proxied = WeakValueDictionary[tuple[str, int], socket.socket]()  # by the proxy's address and port
         self._origins = WeakKeyDictionary[socket.socket, Origin]()  # from the oldest connection to the newest
         self._admitted: dict[str, float] = {}  # address -> end of its priority
 
@@ -67,15 +72,26 @@ class LimitedSocket(socket.socket):
     def accept(self) -> tuple[socket.socket, Any]:
         """Accept a connection. If it exceeds a limit, close another one."""
         made, address = super().accept()
-        origin = Origin.parse(address[0])
+        if proxied := address[0] in self.proxies:
+            self._proxied[address[:2]] = made
+        self._count(made, Origin.parse(address[0]), MAX_CONNECTIONS if proxied else MAX_PER_ADDRESS)
+        return made, address
+
+    def count_for_client(self, proxy: tuple[str, int], client: str) -> None:
+        """Count the connection from this address and port of a proxy as one from the client's address."""
+        connection = self._proxied.pop(proxy, None)
+        if connection is not None and self._origins.pop(connection, None) is not None:
+            self._count(connection, Origin.parse(client), MAX_PER_ADDRESS)
+
+    def _count(self, connection: socket.socket, origin: Origin, most: int) -> None:
+        """Add a connection, and make room for it. most: the limit for its address."""
         others = {one: other for one, other in self._origins.items() if _is_open(one)}
         same = {one: other for one, other in others.items() if other.counted == origin.counted}
-        if len(same) >= MAX_PER_ADDRESS:
+        if len(same) >= most:
             self._close_one(same)
         elif len(others) >= MAX_CONNECTIONS:
             self._close_one(others)
-        self._origins[made] = origin
-        return made, address
+        self._origins[connection] = origin
 
     def _close_one(self, connections: dict[socket.socket, Origin]) -> None:
         """Close the oldest connection from the address with the most connections, in the network with the most."""

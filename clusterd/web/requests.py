@@ -14,6 +14,8 @@ from clusterd.client import UsageError
 
 MAX_BODY = 64 * 1024
 MAX_FIELDS = 200
+MAX_REPEATED = 1024
+"""Maximum length of an address or a name that a page repeats to a caller who has not been identified."""
 _T = TypeVar("_T")
 
 
@@ -34,9 +36,9 @@ async def read_body(request: Request, most: int = MAX_BODY) -> bytes:
     return bytes(body)
 
 
-async def read_form(request: Request) -> dict[str, str]:
-    """Return the fields of a submitted form. Raises UsageError."""
-    body = await read_body(request)
+async def read_form(request: Request, most: int = MAX_BODY) -> dict[str, str]:
+    """Return the fields of a submitted form with at most `most` bytes. Raises UsageError."""
+    body = await read_body(request, most)
     try:
         return dict(parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True, max_num_fields=MAX_FIELDS))
     except ValueError:

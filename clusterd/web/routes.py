@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -19,6 +20,7 @@ from clusterd.web.joining import JoinRoutes
 from clusterd.web.measurements import Measurements
 from clusterd.web.metrics import routes as metrics
 from clusterd.web.pages import change, datacenter, file_routes, history, network, node_routes, outcome, overview
+from clusterd.web.pages.account import AccountPage
 from clusterd.web.pages.login import LoginPage, set_theme
 from clusterd.web.pages.options import OptionsPage
 from clusterd.web.pages.page import Page
@@ -43,11 +45,12 @@ def all_routes(
     added = [(address, *page) for section in added_sections() for address, page in section.pages.items()]
     changing = change.ChangePages(commands, Measurements(changes.notify), dialogs)
     dialog = Page(callers, service, "dialog.html", changing.load_dialog)
-    ran = Page(callers, service, "command.html", changing.load_command)
+    account = Page(callers, service, "account.html", AccountPage(service).load)
+    ran = Page(callers, service, "command.html", changing.load_command, logged_out=changing.show_last_command)
 
     async def live(request: Request) -> Response:
         async with callers.client_for(request):
-            return stream(request, changes)
+            return stream(changes, partial(callers.wait_until_revoked, request, "read"))
 
     return [
         Route("/", Page(callers, service, "overview.html", overview.load).show),
@@ -65,6 +68,7 @@ def all_routes(
         *(Route(address, Page(callers, service, template, load).show) for address, template, load in added),
         Route("/change/{name}", dialog.show, methods=["GET", "POST"]),
         Route("/commands/{id}", ran.show, methods=["GET", "POST"]),
+        Route("/account", account.show, methods=["GET", "POST"]),
         Route("/login", login.show),
         Route("/login", login.log_in, methods=["POST"]),
         Route("/logout", login.log_out, methods=["POST"]),

@@ -4,7 +4,7 @@ A page shows a version of a file together with its revision. `save` writes the u
 this revision. Otherwise, and after every other failure, the page shows the user's version again, so nothing is lost.
 templates/saving.html contains the macros for this.
 
-    attempt = await save(cluster, Draft("datacenter.cfg", revision, data), author)
+    attempt = await save(cluster, Draft("datacenter.cfg", revision, data))
     if attempt.saved:
         return RedirectResponse(...)
     return {"attempt": attempt, ...}
@@ -13,12 +13,9 @@ templates/saving.html contains the macros for this.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from dataclasses import dataclass, field, replace
 
 from clusterd.client import AsyncClient, ClientError, Conflict, Failed, NotFound, OutcomeUnknown
-from clusterd.setup import audit
-from clusterd.web.commands import Caller
 from clusterd.web.differences import DiffLine, compare
 from clusterd.web.file_text import text_of
 
@@ -70,11 +67,8 @@ class Attempt:
         return bool(self.draft.operation_id)
 
 
-async def save(cluster: AsyncClient, draft: Draft, author: Caller, *, timeout: float = 10.0) -> Attempt:
-    """Save a draft if the file has not been changed since the user has seen it. Never raises ClientError.
-
-    author: the user, for the cluster log.
-    """
+async def save(cluster: AsyncClient, draft: Draft, *, timeout: float = 10.0) -> Attempt:
+    """Save a draft if the file has not been changed since the user has seen it. Never raises ClientError."""
     try:
         written = await cluster.cas(
             draft.path, draft.data, draft.revision, timeout=timeout, operation_id=draft.operation_id or None
@@ -88,13 +82,6 @@ async def save(cluster: AsyncClient, draft: Draft, author: Caller, *, timeout: f
     except ClientError as error:
         is_final = error.final or error.code == "USAGE"  # other errors say nothing about an earlier attempt
         return Attempt(False, replace(draft, operation_id="") if is_final else draft, error)
-    with contextlib.suppress(ClientError):  # the file has been written
-        text = f"{draft.path} was {'changed' if draft.revision else 'created'}"
-        await cluster.write_log(
-            f"{text} (by {author.name} from {author.address})",
-            tag="clusterctl",
-            user=f"{author.name}@{audit.WEB_REALM}",
-        )
     return Attempt(True, replace(draft, revision=written["revision"], operation_id=""))
 
 

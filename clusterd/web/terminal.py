@@ -5,6 +5,7 @@ The terminal of another node is reached through the web service there. Its certi
 authority, because it receives the user's credential.
 
 This module only passes messages on. clusterd/terminal/ asks the daemon whether the user may open a terminal.
+Each web service on the way closes the terminal when the user's session or API token ends.
 """
 
 from __future__ import annotations
@@ -13,28 +14,29 @@ import asyncio
 import contextlib
 import json
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from typing import Any
 
 from starlette.requests import Request
 from starlette.routing import BaseRoute, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
-from websockets.asyncio.client import connect
+from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import ConnectionClosed, InvalidHandshake
 
 from clusterd.client import AsyncClient, ClientError, Denied, NotFound
 from clusterd.control.responses.status import Node, Status
 from clusterd.handlers.certificate_paths import AUTHORITY
+from clusterd.host.tls import host_names
 from clusterd.web.callers import Callers, credential_of
 from clusterd.web.requests import address_of
 from transport.io.failures import log_exception
 
 SOCKET = "/run/clusterd-terminal.sock"
 """Where systemd accepts connections for clusterd-terminal."""
-FORWARDED = "x-forwarded-for"
-"""The header in which a node sends the address of the user's browser. It is ignored if no node has sent it."""
 MAX_MESSAGE = 64 * 1024
 """Maximum number of bytes in a message from a browser, as in clusterd/terminal/messages.py."""
+LAST_SECONDS = 4.0
+"""Seconds for which a terminal outlasts its session, so that `clusterctl delnode` can finish in it."""
 _CONNECT_TIMEOUT = 10.0
 _PIECE = 16 * 1024
 
@@ -71,21 +73,39 @@ class Terminals:
                 name = browser.path_params.get("name", status["node"]["name"])
                 node = _find_node(status, name)
                 authority = b"" if node["local"] else (await cluster.cat(AUTHORITY))["data"]
+                if not node["local"]:  # the other node sees only this node's address
+                    await cluster.write_log(f"a terminal on {name} was requested from {address_of(browser)}")
         except ClientError:
             await browser.close()  # the browser receives status 403
             return
-        address = _address_of_user(browser, status)
+        address = address_of(browser)
         await browser.accept()
         with contextlib.suppress(WebSocketDisconnect):
             try:
                 if node["local"]:
-                    await _open_here(browser, credential, address)
+                    await self._until_revoked(browser, _open_here(browser, credential, address))
                 else:
-                    await _open_there(browser, node, credential, address, authority)
+                    await self._until_revoked(browser, _open_there(browser, node, credential, authority))
             except OSError as error:
                 await browser.send_bytes(f"No terminal on {name}: {error.strerror or error}\r\n".encode())
             if browser.application_state is WebSocketState.CONNECTED:
                 await browser.close()
+
+    async def _until_revoked(self, browser: WebSocket, terminal: Coroutine[Any, Any, None]) -> None:
+        """Run a terminal until it ends or its user is no longer an administrator. Raises the terminal's errors."""
+        running = asyncio.create_task(terminal)
+        tasks = running, asyncio.create_task(self._callers.wait_until_revoked(browser, "write"))
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([running], timeout=LAST_SECONDS)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        if running.cancelled():
+            await browser.send_bytes(b"\r\nYour session has ended. Log in again.\r\n")
+        else:
+            running.result()
 
 
 async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
@@ -110,14 +130,28 @@ async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
         await browser.send_bytes(first)
         await _pass_messages(browser, output(), send)
     finally:
-        writer.close()
+        writer.transport.abort()  # `close` would wait until the terminal has read everything
 
 
-async def _open_there(browser: WebSocket, node: Node, credential: str, address: str, authority: bytes) -> None:
+class _NodeConnection(ClientConnection):
+    """A connection that checks the node's name in the certificate before it sends its request.
+
+    TLS itself would also send the name, and the node might answer that with its own certificate.
+    """
+
+    async def handshake(self, *args: Any, **kwargs: Any) -> None:
+        name, fields = self.protocol.uri.host, self.transport.get_extra_info("peercert")
+        if name not in {*host_names(fields), *(one for _, one in fields.get("subjectAltName", ()))}:
+            raise OSError(f"the certificate is not valid for {name}")
+        await super().handshake(*args, **kwargs)
+
+
+async def _open_there(browser: WebSocket, node: Node, credential: str, authority: bytes) -> None:
     """Use a terminal of another node through the web service there. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False  # see _NodeConnection
     context.load_verify_locations(cadata=authority.decode("ascii"))
-    headers = {"authorization": f"Bearer {credential}", FORWARDED: address}
+    headers = {"authorization": f"Bearer {credential}"}
     port = browser.scope["server"][1]  # all nodes use the same
     failures = []
     for host in node["addresses"]:
@@ -126,6 +160,8 @@ async def _open_there(browser: WebSocket, node: Node, credential: str, address: 
             host=host,
             port=port,
             ssl=context,
+            server_hostname="",
+            create_connection=_NodeConnection,
             additional_headers=headers,
             compression=None,
             proxy=None,
@@ -181,10 +217,3 @@ def _find_node(status: Status, name: str) -> Node:
         if node["name"] == name:
             return node
     raise NotFound(f"{name[:63]} is not a node of this cluster", "it may have been removed or renamed")
-
-
-def _address_of_user(browser: WebSocket, status: Status) -> str:
-    """Return the address from which the user has connected to the first node."""
-    address = address_of(browser)
-    nodes = {one for node in status["nodes"] for one in node["addresses"]}
-    return browser.headers.get(FORWARDED, address) if address in nodes else address

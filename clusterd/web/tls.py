@@ -1,52 +1,111 @@
-"""Loads the web service's certificate from the daemon. The certificate is kept only in memory."""
+"""Loads the web service's certificates from the daemon, and chooses one for each client. They are kept only in memory.
+
+A client that asks for a name in the node's own certificate gets that one. All others get the certificate from the
+cluster's authority. Joining hosts and other nodes ask for no name, so they never depend on the own certificate.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
 import ssl
+import sys
+from collections.abc import Iterable
 
+from clusterd.admission.rate_limit import canonical_address
 from clusterd.client import AsyncClient, Failed
-from clusterd.host.tls import certificate_names, load_certificate
+from clusterd.control.responses.status import Node
+from clusterd.host.own_certificate import OwnCertificate, UnusableError, covers, load_own_certificate
+from clusterd.host.tls import host_names, load_certificate, presented_certificate, server_context
+
+
+def report_unraisable(failure: sys.UnraisableHookArgs) -> None:
+    """Replace `sys.unraisablehook`, to which the ssl module reports each client that asks for a non-ASCII name."""
+    if failure.exc_type is not UnicodeDecodeError:
+        sys.__unraisablehook__(failure)
 
 
 class Identity:
-    """A TLS context with the node's certificate. A new certificate applies only to new connections."""
+    """The node's certificates and names. A new certificate applies only to new connections.
 
-    def __init__(self) -> None:
-        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.context.minimum_version = ssl.TLSVersion.TLSv1_2
+    other_names: further host names under which browsers reach this node, such as that of a reverse proxy.
+    """
+
+    def __init__(self, other_names: Iterable[str] = ()) -> None:
+        self.context = server_context()
+        self.context.sni_callback = self._choose_certificate
         self.loaded = asyncio.Event()
         """Set once there is a certificate."""
-        self._text = ""
         self.cluster_mark = ""
         """Identifies the cluster's certificate authority, to distinguish clusters with the same name."""
+        self.own_problem = ""
+        """Why the own certificate in the tree cannot be used, or ""."""
+        self.nodes: list[Node] = []
+        """The nodes of the cluster."""
+        self._text = ""
+        self._cluster_context = server_context()  # never changes to the own certificate
         self._names: frozenset[str] = frozenset()
+        self._other_names = frozenset(name.lower() for name in other_names)
+        self._own_files = "", ""
+        self._own: OwnCertificate | None = None
 
     def is_own_name(self, host: str) -> bool:
-        """Return True if the certificate is valid for this host name."""
-        host = host.lower()
-        return host in self._names or f"*.{host.partition('.')[2]}" in self._names
+        """Return True if this host name is in one of the certificates, or is one of the other names."""
+        return covers(self._names, host) or covers(self._other_names, host) or self._is_in_own_certificate(host)
+
+    def context_for(self, address: str) -> ssl.SSLContext:
+        """Return the TLS settings for a client's address.
+
+        Nodes with version 0.3 ask for this node's name to open a terminal, and trust only the cluster's authority.
+        """
+        if any(node["local"] and self._is_in_own_certificate(node["name"]) for node in self.nodes):
+            address = canonical_address(address)
+            if any(address in node["addresses"] for node in self.nodes if not node["local"]):
+                return self._cluster_context
+        return self.context
 
     async def refresh(self, client: AsyncClient) -> bool:
-        """Load the current certificate. Return True if it has changed.
+        """Load the current certificates. Return True if one has changed.
 
-        After an error, the previous certificate remains in use. Raises ClientError: NotFound if the tree has no
-        certificate, Failed if the certificate and key do not match, for example while an administrator is replacing
-        them.
+        While a certificate and its key do not match, for example because an administrator is replacing them, the
+        previous certificate remains in use. Raises ClientError: NotFound if the tree has no certificate from the
+        cluster's authority, Failed if that one cannot be used.
         """
         found = await client.web_identity()
+        changed = await self._load_own(found.get("own_certificate"), found.get("own_key", ""))
         text = found["certificate"] + (found["authority"] or "") + found["key"]
         if text == self._text:
-            return False
+            return changed
         try:
             # Try a new context first, because a failure would leave the current one in an inconsistent state.
-            for context in (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self.context):
-                load_certificate(context, text.encode())
+            context = server_context()
+            load_certificate(context, text.encode())
+            self._names = host_names(presented_certificate(context, found["certificate"].encode()))
+            load_certificate(self.context, text.encode())
         except ssl.SSLError:
             raise Failed("this node's certificate and key do not match", "run `clusterctl updatecerts`") from None
-        self._text = text
+        self._text, self._cluster_context = text, context
         self.loaded.set()
-        self._names = certificate_names(self.context, (found["authority"] or found["certificate"]).encode())
         self.cluster_mark = hashlib.sha256((found["authority"] or "").encode()).hexdigest()[:16]
         return True
+
+    async def _load_own(self, chain: str | None, key: str) -> bool:
+        """Load the own certificate, or drop it if `chain` is None. Return True if it has changed."""
+        before = self._own
+        if chain is None:
+            self._own, self._own_files, self.own_problem = None, ("", ""), ""
+        elif (chain, key) != self._own_files:
+            self._own_files, self.own_problem = (chain, key), ""
+            try:
+                files = chain.encode("latin-1"), key.encode("latin-1")
+                self._own = await asyncio.to_thread(load_own_certificate, *files)
+            except UnusableError as error:
+                self.own_problem = str(error)
+        return self._own is not before
+
+    def _is_in_own_certificate(self, host: str) -> bool:
+        return self._own is not None and covers(self._own.names, host)
+
+    def _choose_certificate(self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: object) -> None:
+        if self._own is not None and name and covers(self._own.names, name):
+            connection.context = self._own.context

@@ -10,6 +10,7 @@ from starlette.convertors import StringConvertor, register_url_convertor
 from starlette.requests import Request
 
 from cfs.limits import CEILINGS, PATH_BYTES
+from cfs.tree.paths import normalize
 from cfs.tree.permissions import is_key, is_private
 from clusterd.client import Denied, UsageError
 
@@ -37,10 +38,12 @@ def tree_path(request: Request) -> str:
 
 def normal_path(path: str) -> str:
     """Return a path as the daemon reads it. Raises UsageError, and Denied for private files."""
-    parts = [part for part in path.split("/") if part]
-    if len(path) > PATH_BYTES or len(parts) > CEILINGS.depth:
+    try:
+        path = normalize(path)
+    except ValueError as error:
+        raise UsageError(str(error)) from None
+    if len(path) > PATH_BYTES or path.count("/") >= CEILINGS.depth:
         raise UsageError("this path is too long")
-    path = "/".join(parts)
     if is_secret(path):
         raise Denied(f"{path}: private files are not shown in the browser", "use `clusterctl fs` on a node")
     return path

@@ -37,7 +37,7 @@ async def read_upload(request: Request, most: int) -> Upload:
     """Return a submitted form with at most `most` bytes. Raises UsageError."""
     found = _BOUNDARY.match(request.headers.get("content-type", ""))
     if found is None:
-        return Upload(await read_form(request), {})
+        return Upload(await read_form(request, min(most, MAX_BODY)), {})
     return parse_upload(await read_body(request, most), found[1].encode("latin-1", "replace"))
 
 

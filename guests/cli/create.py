@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
+import stat
 import tempfile
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -17,19 +19,23 @@ from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
 from guests.cli.session import Session, command
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management
-from guests.config import counter
+from guests.config import counter, storage
 from guests.config.guest_file import guest_path
+from guests.config.storage import Storages, Volume
+from guests.qemu.folders import is_private, name_of
+from guests.qemu.places import Places
 from guests.qemu.programs import run_program
-from guests.qemu.volumes import pin_image
+from guests.qemu.volumes import Volumes, read_header
 
 _DEFAULTS = {"memory": "2048", "cpu": "x86-64-v2-AES"}
 _DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
 
 
 class _Source(NamedTuple):
-    """An image to import. size: the bytes that a guest sees."""
+    """An image to import. pinned: leads to content that nobody else can change. size: the bytes that a guest sees."""
 
     path: str
+    pinned: Path
     format: str
     size: int
 
@@ -47,11 +53,11 @@ async def create(session: Session) -> int:
             Path(path).write_bytes(counter.counter_disk())
         if path and not node["local"]:
             raise UsageError("an image can only be imported on the guest's node", f"run this command on {node['name']}")
-        source = _examine(path) if path else None
-        created = await session.ask(node["name"], "create", vmid=context["ID"], order=_order(context, source))
-        vmid = created["id"]
+        source = _examine(path, opened) if path else None
+        order = _order(context, source)
+        vmid = int((await session.ask(node["name"], "create", vmid=context["ID"], order=order))["id"])
         if source is not None:
-            await _import(session, source, vmid, created["disks"][0])
+            await _import(session, source, vmid, node["name"], *order["disks"][0])
     file = guest_path(node["name"], vmid)
     answer = {"id": vmid, "node": node["name"], "path": file}
     return session.finish(
@@ -77,26 +83,62 @@ def _order(context: CommandContext, source: _Source | None) -> dict[str, Any]:
     }
 
 
-def _examine(path: str) -> _Source:
+def _examine(path: str, opened: ExitStack) -> _Source:
     """Describe an image. One that refers to other files is refused: they could be any files of this host."""
-    path = str(Path(path).resolve(strict=True))
-    read = partial(run_program, "qemu-img", "info", "--output=json", path)
-    info = json.loads(call_within(PROGRAM_TIMEOUT, read, f"qemu-img did not read {path}"))
-    details = info.get("format-specific", {}).get("data", {})
-    others = [one["filename"] for one in details.get("extents", ()) if one["filename"] != path]
-    if "backing-filename" in info or "data-file" in details or others:
-        raise UsageError(f"{path} refers to other files", "if you trust it, first merge them with `qemu-img convert`")
-    return _Source(path, info["format"], info["virtual-size"])
+    pinned = name_of(descriptor := os.open(path, os.O_PATH | os.O_CLOEXEC))
+    opened.callback(os.close, descriptor)
+    if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a reference after the check
+        original, pinned = pinned, _create_draft(opened)
+        run_program("cp", "--sparse=always", original, pinned)
+    refusal = UsageError(f"{path} refers to other files", "if you trust it, first merge them with `qemu-img convert`")
+    late = f"cannot read {path}"
+    if call_within(PROGRAM_TIMEOUT, partial(read_header, pinned), late).needs_other_file:  # `info` would open them
+        raise refusal
+    read = partial(run_program, "qemu-img", "info", "--output=json", pinned)
+    info = json.loads(call_within(PROGRAM_TIMEOUT, read, late))
+    extents = info.get("format-specific", {}).get("data", {}).get("extents", ())
+    if "backing-filename" in info or any(one["filename"] != str(pinned) for one in extents):
+        raise refusal
+    return _Source(path, pinned, info["format"], info["virtual-size"])
 
 
-async def _import(session: Session, source: _Source, vmid: int, disk: dict[str, Any]) -> None:
+def _create_draft(opened: ExitStack) -> Path:
+    """Create a large temporary file that nobody else can reach."""
+    file = opened.enter_context(tempfile.TemporaryFile(dir=os.environ.get("TMPDIR", "/var/tmp")))  # noqa: SIM115
+    return name_of(file.fileno())
+
+
+def _find_places(context: CommandContext) -> Places:
+    """Return the places of the selected node. It is part of a lab if this user's service runs beside its socket."""
+    folder = Path(context.socket()).absolute().parent
+    is_lab = (folder / "guests/run").is_dir() and folder.stat().st_uid == os.geteuid()
+    return Places(folder if is_lab else None)
+
+
+def _write_image(volumes: Volumes, source: _Source, volume: Volume, size: int) -> None:
+    """Fill an empty volume of `size` bytes."""
+    convert = "qemu-img", "convert", "-n", "-t", "writeback", "-f", source.format, "-O", volume.format, source.pinned
+    with volumes.pin(volume) as target, ExitStack() as opened:
+        if volume.format == "raw" or is_private(target):
+            run_program(*convert, target)
+            return
+        run_program("qemu-img", "create", "-q", "-f", volume.format, draft := _create_draft(opened), size)
+        run_program(*convert, draft)
+        with draft.open("rb") as reader, target.open("wb") as writer:
+            shutil.copyfileobj(reader, writer)
+            writer.flush()
+            os.fsync(writer.fileno())
+
+
+async def _import(session: Session, source: _Source, vmid: int, node: str, storage_name: str, size: int) -> None:
     """Write an image with this user's own permissions, so that nobody can make the service read a file."""
     try:
-        if not os.access(disk["path"], os.W_OK):
-            raise Denied(f"cannot write to {disk['path']}", "run the command as root")
-        formats = "-f", source.format, "-O", disk["format"]
-        with pin_image(Path(disk["path"]), disk["format"], device=disk["device"]) as target:
-            run_program("qemu-img", "convert", "-n", "-t", "writeback", *formats, source.path, target)
+        storages = Storages((await tree.read_file(session.cluster, storage.PATH)).text, node)
+        volume = storages.new_volume(storage_name, vmid, 0)
+        try:
+            _write_image(Volumes(_find_places(session.context)), source, volume, size)
+        except PermissionError as error:
+            raise Denied(f"cannot write to {volume}: {error.strerror}", "run the command as root") from None
     except (ClientError, OSError, KeyboardInterrupt):
         with suppress(ClientError):
             guest = await session.guest(vmid)

@@ -12,6 +12,7 @@ from clusterd.client import ClientError, Failed, UsageError
 from clusterd.config import datacenter
 from guests.cli.session import Session, command
 from guests.cluster import tree
+from guests.cluster.orphans import read_takers
 from guests.cluster.overview import GuestRow, read_overview, read_reports
 from guests.cluster.tree import Guest
 from guests.config.options import read_workers
@@ -116,7 +117,7 @@ async def _move_away(session: Session, row: GuestRow, free: dict[str, int]) -> d
 @command
 async def take(session: Session) -> int:
     context, guest = session.context, await session.guest()
-    vmid, source, target = guest.vmid, context["from"], context["to"] or await _choose_taker(session, guest.vmid)
+    vmid, source, target = guest.vmid, context["from"], context["to"] or await _choose_taker(session, guest)
     if guest.node != source and context["to"] in (None, guest.node):
         await tree.require_node(session.cluster, source)
         return await _report_no_change(session, guest)
@@ -149,10 +150,12 @@ async def take(session: Session) -> int:
     return session.finish(answer, f"guest {vmid} belongs to {target} now", then)
 
 
-async def _choose_taker(session: Session, vmid: int) -> str:
-    reports = await read_reports(session.cluster)
-    copies = {name: report.copies[vmid] for name, report in reports.items() if vmid in report.copies}
-    return max(copies, key=copies.__getitem__) if copies else (await tree.require_node(session.cluster))["name"]
+async def _choose_taker(session: Session, guest: Guest) -> str:
+    """Return the node with the newest copy, else this one, unless only others can take the guest."""
+    me, reports = (await tree.require_node(session.cluster))["name"], await read_reports(session.cluster)
+    able = await read_takers(session.cluster, guest) or list(reports)
+    copies = {name: reports[name].copies.get(guest.vmid, 0) for name in able if name in reports}
+    return max(copies, key=lambda name: (copies[name], name == me), default=me)
 
 
 def _print_findings(session: Session, source: str, target: str, found: dict[str, Any]) -> None:

@@ -16,7 +16,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.output import command_name, printable, write
 from clusterd.cli.steps import Steps, confirm
 from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
-from clusterd.setup.audit import describe_user
+from clusterd.setup.audit import describe_user, find_origin
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange
 from guests.cluster.orphans import read_takers
@@ -165,7 +165,7 @@ def command(function: Callable[[Session], Awaitable[int]]) -> Callable[[CommandC
 
     async def connect(context: CommandContext) -> int:
         credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
-        cluster = AsyncClient(context.socket(), name="clusterctl", credential=credential)
+        cluster = AsyncClient(context.socket(), name="clusterctl", credential=credential, origin=find_origin())
         async with cluster, AsyncExitStack() as opened:
             return await function(Session(context, cluster, opened))
 

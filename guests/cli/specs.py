@@ -182,3 +182,28 @@ GROUP = CommandGroup(
         ),
     ),
 )
+
+_PLACE = Argument("PLACE", "a directory, lvm:GROUP or zfs:DATASET", complete="file")
+STORAGE_GROUP = CommandGroup(
+    "Allow storages for guests on this host",
+    (
+        _command("storage list", "storage:list_storages", "show the storages, and which of them this host allows"),
+        _command(
+            "storage allow",
+            "storage:allow",
+            "let guests have volumes in a place",
+            (_PLACE,),
+            (_DRY_RUN,),
+            notes="Run it as root, on each node that has the storage. Everyone who may change\n"
+            "storage.cfg can then create, read and remove guests' volumes there.",
+        ),
+        _command(
+            "storage withdraw",
+            "storage:withdraw",
+            "no longer allow a place",
+            (_PLACE,),
+            (_DRY_RUN,),
+            notes="No volume is removed. Guests that are running keep their disks until they stop.",
+        ),
+    ),
+)

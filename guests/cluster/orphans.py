@@ -16,7 +16,7 @@ SHARED_FILES = storage.PATH, jobs.PATH
 
 
 def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> list[str]:
-    """Return the nodes that have all disks of a guest, or a copy of them; the newest copy first.
+    """Return the nodes that may use all disks of a guest, or have a copy; the newest copy first.
 
     text:    the guest's file.
     files:   the texts of those SHARED_FILES that exist.
@@ -26,8 +26,11 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
     found = []
     for name, report in sorted(reports.items(), key=lambda one: (-one[1].copies.get(vmid, 0), one[0])):
         try:
-            local = Storages(files.get(storage.PATH, ""), name).local_volumes(parse_machine(vmid, text).disks)
+            storages, disks = Storages(files.get(storage.PATH, ""), name), parse_machine(vmid, text).disks
+            local, needed = storages.local_volumes(disks), storages.volumes(disks).values()
         except ConfigRefused:
+            continue
+        if any(volume.storage.name in report.refused for volume in needed):
             continue
         if not local or (name in targets and vmid in report.copies):
             found.append(name)

@@ -62,6 +62,7 @@ class Report(NamedTuple):
     memory: MiB that are available for more guests.
     guests: the guests that are not simply stopped.
     copies: guest -> the Unix time of the copy of its disks that this node keeps.
+    refused: the storages that root does not allow on this node.
     """
 
     time: int
@@ -69,6 +70,7 @@ class Report(NamedTuple):
     guests: dict[int, GuestState]
     copies: dict[int, int]
     troubles: list[Trouble]
+    refused: tuple[str, ...] = ()
 
     def encode(self) -> bytes:
         troubles = [
@@ -89,6 +91,7 @@ def decode_report(data: bytes) -> Report | None:
             {vmid: GuestState(str(a), int(b), str(c), str(d)) for vmid, (a, b, c, d) in guests.items()},
             {int(vmid): int(time) for vmid, time in found["copies"].items()},
             [_decode_trouble(Trouble(*fields[:6]), int(found["time"])) for fields in found["troubles"]],
+            tuple(map(str, found.get("refused", ()))),
         )
     return None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from clusterd.client import ConfigRefused
@@ -11,9 +12,10 @@ from guests.config.devices import Disk
 from guests.config.syntax import Section, parse_flag, parse_sections, require_match
 
 PATH = "storage.cfg"
-_LOCAL = Section("dir", "local", {"path": "/var/lib/vz"})  # exists even if the file does not list it
+LOCAL_DIRECTORY = "/var/lib/vz"
+_LOCAL = Section("dir", "local", {"path": LOCAL_DIRECTORY})  # exists even if the file does not list it
 _MOUNTED = ("nfs", "cifs", "cephfs")
-_POOL = r"\w[\w.+/-]*"
+_NAME = r"\w[\w.+-]{0,127}"
 _FILE = re.compile(r"([1-9]\d{0,9})/\w[\w.-]{0,200}\.(raw|qcow2)|iso/\w[\w.+-]{0,200}\.(?:iso|img)", re.ASCII)
 _DEVICE = re.compile(r"vm-([1-9]\d{0,9})-[\w-]{1,80}", re.ASCII)
 
@@ -66,6 +68,14 @@ class Storages:
         self._sections = {section.name: section for section in (_LOCAL, *parse_sections(text))}
         self._node = node
 
+    def usable(self) -> list[Storage]:
+        """Return all storages for which `find` succeeds."""
+        found = []
+        for name in self._sections:
+            with suppress(ConfigRefused):
+                found.append(self.find(name))
+        return found
+
     def find(self, name: str) -> Storage:
         """Return a storage. Raises ConfigRefused."""
         section = self._sections.get(name)
@@ -106,6 +116,14 @@ class Storages:
         found = self.volumes(disks)
         return {key: volume for key, volume in found.items() if volume.owner and not volume.storage.shared}
 
+    def incoming_volumes(self, vmid: int, disks: Iterable[Disk]) -> dict[str, Volume]:
+        """Return the `local_volumes` of a guest that another node sends. Those of other guests are refused."""
+        found = self.local_volumes(disks)
+        for key, volume in found.items():
+            if volume.owner != vmid:
+                raise ConfigRefused(f"{key}: the local volume {volume} belongs to another guest")
+        return found
+
     def new_volume(self, storage_name: str, vmid: int, number: int) -> Volume:
         """Return a guest's disk with this number, named as in Proxmox VE. Raises ConfigRefused."""
         name = f"vm-{vmid}-disk-{number}"
@@ -121,6 +139,7 @@ def _parse_storage(section: Section) -> Storage:
             raise ValueError(f"the key {key} is missing")
         return require_match(pattern, values.get(key, default))
 
+    require_match(_NAME, name)
     shared = parse_flag(values.get("shared", "0"))
     if "content-dirs" in values:
         raise ValueError("the key content-dirs is not supported")
@@ -133,9 +152,9 @@ def _parse_storage(section: Section) -> Storage:
             mount = path if parse_flag(mount) else ""
         return Storage(name, kind, path, shared=shared, mount=mount)
     if kind == "lvm":
-        return Storage(name, kind, read("vgname", _POOL), shared=shared)
+        return Storage(name, kind, read("vgname", _NAME), shared=shared)
     if kind == "lvmthin":
-        return Storage(name, kind, read("vgname", _POOL), pool=read("thinpool", _POOL))
+        return Storage(name, kind, read("vgname", _NAME), pool=read("thinpool", _NAME))
     if kind == "zfspool":
-        return Storage(name, kind, read("pool", _POOL))
+        return Storage(name, kind, read("pool", f"{_NAME}(/{_NAME})*"))
     raise ValueError(f"the type {kind} is not supported")

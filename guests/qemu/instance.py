@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import signal
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from guests.qemu.places import Process, read_record, write_record
 
 POLL = 0.1
 """Seconds after which a waiting operation looks at its progress, unless an event wakes it earlier."""
-_QUIT_TIMEOUT, _KILL_TIMEOUT = 20.0, 10.0
+_QUIT_TIMEOUT, _KILL_TIMEOUT, _OUTPUT_TIMEOUT = 20.0, 10.0, 2.0
 _STATE_EVENTS = {"STOP": "paused", "RESUME": "running", "SUSPEND": "suspended", "WAKEUP": "running"}
 
 
@@ -26,6 +27,7 @@ class Instance:
 
     text:        the guest's file as of its start.
     since:       Unix time of the start.
+    sizes:       the bytes of each disk as of its start, by key. Empty if version 0.3.0 has started it.
     key_file:    holds the key of a transfer. QEMU reaches its directory only through a descriptor: `key_folder_inside`.
     status:      QEMU's run state, as far as it is known: prelaunch, running, paused, postmigrate ...
     stopped_at:  the loop's time at which the guest was last paused.
@@ -38,6 +40,7 @@ class Instance:
         launch = read_record(folder / "launch")
         self.text: str = launch["text"]
         self.since: int = launch["since"]
+        self.sizes: dict[str, int] = launch.get("sizes", {})
         self.key_file = folder / "keys/keys.psk"
         self.key_folder_inside = f"/proc/self/fd/{launch['keys']}"
         self.status = "prelaunch"
@@ -85,6 +88,15 @@ class Instance:
         with suppress(TimeoutError):
             await asyncio.wait_for(self._changed.wait(), seconds)
         self._changed.clear()
+
+    async def wait_for_output(self) -> None:
+        """Wait until the last output of a QEMU that has ended is in its files (output.py)."""
+        with suppress(FileNotFoundError, TimeoutError), (self.folder / "output").open("rb") as lock:
+            async with asyncio.timeout(_OUTPUT_TIMEOUT):
+                while True:
+                    with suppress(BlockingIOError):
+                        return fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    await asyncio.sleep(POLL / 10)
 
     async def quit(self) -> None:
         """End QEMU after it has written its caches; kill it if it hangs. Raises Failed if it does not end."""

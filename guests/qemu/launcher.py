@@ -2,13 +2,16 @@
 
 With systemd, each QEMU runs in an instance of clusterd-guest@.service, with its own user, control group and sandbox.
 Without systemd, and in labs, it is a plain process; root runs it as `nobody` in an empty network namespace.
+Both ways lead through starter.py, which applies the limits that need no control group.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import re
+import resource
 import shutil
 import socket
 import subprocess
@@ -20,21 +23,23 @@ from pathlib import Path
 
 from clusterd.client import ConfigRefused, Failed
 from clusterd.control import sockets
+from clusterd.host.children import NOBODY
 from clusterd.host.process_stat import read_stat
+from clusterd.setup.processes.program import module_command, module_environment
 from guests.config.machine import Machine
 from guests.config.storage import Volume
 from guests.qemu import command_line
 from guests.qemu.command_line import Descriptors
 from guests.qemu.instance import Instance
+from guests.qemu.limits import Limits, compute_limits, read_size
 from guests.qemu.monitor import QemuGone
 from guests.qemu.places import Places, Process, write_record
 from guests.qemu.programs import QEMU, find_program, run_program
-from guests.qemu.starter import send_launch
+from guests.qemu.starter import Launch, send_launch
 from guests.qemu.tap import open_tap
 from guests.qemu.volumes import Image, Volumes
 
-_NOBODY = 65534
-_KVM = Path("/dev/kvm")
+_KVM, _CGROUPS = Path("/dev/kvm"), Path("/sys/fs/cgroup")
 _START_TIMEOUT = 60.0
 
 
@@ -89,7 +94,7 @@ class Launcher:
         """
         record = {"text": text, "down": machine.startup.down}
         prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
-        return await self._launch(machine.vmid, str(machine.vmid), record, prepare)
+        return await self._launch(machine.vmid, str(machine.vmid), machine, record, prepare)
 
     async def launch_disks(self, vmid: int, images: Mapping[str, Callable[[], Image]]) -> Instance:
         """Start a QEMU that only copies disks. Raises ClientError and OSError.
@@ -102,7 +107,7 @@ class Launcher:
             given = Descriptors(_listen(folder, opened, []), kept, {})
             return command_line.disks_arguments(folder.name, given), given
 
-        return await self._launch(vmid, f"{vmid}-disks", {"text": "", "down": 0}, prepare)
+        return await self._launch(vmid, f"{vmid}-disks", None, {"text": "", "down": 0}, prepare)
 
     def _prepare_guest(
         self,
@@ -138,6 +143,7 @@ class Launcher:
         self,
         vmid: int,
         name: str,
+        machine: Machine | None,
         record: Mapping[str, object],
         prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
     ) -> Instance:
@@ -146,11 +152,13 @@ class Launcher:
         if self._places.process(name):
             raise Failed(f"an earlier QEMU of guest {vmid} has not ended", "check whether its storage hangs")
         before = log.stat().st_size if log.exists() else 0
-        instance = Instance(folder, await asyncio.to_thread(self._spawn, folder, log, record, prepare), self._on_change)
+        process = await asyncio.to_thread(self._spawn, folder, log, machine, record, prepare)
+        instance = Instance(folder, process, self._on_change)
         try:
             instance.status = (await instance.execute("query-status", timeout=_START_TIMEOUT))["status"]
         except QemuGone as error:
             await instance.kill()
+            await instance.wait_for_output()
             raise Failed(f"QEMU did not start: {_last_message(log, before) or error.message}") from None
         return instance
 
@@ -158,6 +166,7 @@ class Launcher:
         self,
         folder: Path,
         log_path: Path,
+        machine: Machine | None,
         record: Mapping[str, object],
         prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
     ) -> Process:
@@ -172,33 +181,57 @@ class Launcher:
             keys = _keep(opened, os.open(folder / "keys", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
             images = [descriptor for image in given.images.values() for descriptor in image.descriptors]
             descriptors = [keys, *given.sockets.values(), *images, *given.taps.values(), *filter(None, [given.console])]
-            write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys})
-            start = _start_unit if self.uses_systemd else _start_process
-            return start(folder, [find_program(QEMU), *arguments], descriptors, _keep(opened, _open_log(log_path)))
+            sizes = {key: read_size(image) for key, image in given.images.items()}
+            write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys, "sizes": sizes})
+            log = _keep(opened, _open_log(log_path))
+            lock = _keep(opened, os.open(folder / "output", os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600))
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            limits = compute_limits(machine, given.images.values())
+            resources = [(resource.RLIMIT_FSIZE, limits.file_size), (resource.RLIMIT_CORE, 0)]
+            launch = Launch([find_program(QEMU), *arguments], descriptors, log, given.console, lock, resources)
+            return (_start_unit if self.uses_systemd else _start_process)(folder, launch, limits)
 
 
-def _start_unit(folder: Path, command: list[str], descriptors: list[int], log: int) -> Process:
+def _start_unit(folder: Path, launch: Launch, limits: Limits) -> Process:
+    unit = unit_of(folder.name)
     with sockets.listen(str(folder / "starter"), 0o600) as listener:
         listener.settimeout(_START_TIMEOUT)
-        run_program("systemctl", "start", unit_of(folder.name))
-        pid = run_program("systemctl", "show", "--value", "--property=MainPID", unit_of(folder.name))
+        run_program("systemctl", "start", unit)
+        pid = run_program("systemctl", "show", "--value", "--property=MainPID", unit)
         process = _record_process(folder, int(pid))
         with listener.accept()[0] as connection:
             write_record(folder / "starter", None)  # systemd opens it for ExecStop too
-            send_launch(connection, command, descriptors, log)
+            settings = f"MemoryMax={limits.memory}", f"MemorySwapMax={limits.memory}", f"TasksMax={limits.tasks}"
+            run_program("systemctl", "set-property", "--runtime", unit, *settings)
+            send_launch(connection, launch if _can_limit_memory() else _limit_mappings(launch, limits))
     return process
 
 
-def _start_process(folder: Path, command: list[str], descriptors: list[int], log: int) -> Process:
+def _start_process(folder: Path, launch: Launch, limits: Limits) -> Process:
     if os.geteuid() == 0:
         groups = f"--groups={_KVM.stat().st_gid}" if _KVM.exists() and _KVM.stat().st_gid else "--clear-groups"
-        user = [f"--reuid={_NOBODY}", f"--regid={_NOBODY}", groups, "--no-new-privs"]
-        command = [find_program("unshare"), "--net", "--ipc", find_program("setpriv"), *user, *command]
-    child = subprocess.Popen(
-        command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=descriptors, cwd="/", env={}
-    )
-    child.returncode = 0  # prevents a warning: Instance waits for it, or it outlives this process
-    return _record_process(folder, child.pid)
+        user = [f"--reuid={NOBODY}", f"--regid={NOBODY}", groups, "--no-new-privs"]
+        sandbox = [find_program("unshare"), "--net", "--ipc", find_program("setpriv"), *user]
+        launch = launch._replace(command=[*sandbox, *launch.command])
+    connection, theirs = socket.socketpair()
+    with connection:
+        with theirs:
+            command, given, log = [*module_command("guests"), "qemu"], theirs.fileno(), launch.log
+            child = subprocess.Popen(command, stdin=given, stdout=log, stderr=log, cwd="/", env=module_environment())
+        child.returncode = 0  # prevents a warning: Instance waits for it, or it outlives this process
+        process = _record_process(folder, child.pid)
+        send_launch(connection, _limit_mappings(launch, limits))
+    return process
+
+
+def _can_limit_memory() -> bool:
+    """Return True if the kernel offers systemd the controller for memory, in either version of control groups."""
+    listed = _CGROUPS / "cgroup.controllers"
+    return "memory" in listed.read_text().split() if listed.exists() else (_CGROUPS / "memory").is_dir()
+
+
+def _limit_mappings(launch: Launch, limits: Limits) -> Launch:
+    return launch._replace(limits=[*launch.limits, (resource.RLIMIT_DATA, limits.mapped)])
 
 
 def _record_process(folder: Path, pid: int) -> Process:
@@ -225,7 +258,7 @@ def _keep_image(opened: ExitStack, image: Image) -> Image:
 
 
 def _open_log(path: Path) -> int:
-    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
 
 
 def _last_message(log: Path, offset: int) -> str:

@@ -9,13 +9,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from qemu.qmp import ExecuteError, QMPClient, QMPError, Runstate
+from qemu.qmp import ExecuteError, Message, QMPClient, QMPError, Runstate
 
 from clusterd.client import Failed
 from clusterd.control import sockets
+from guests.qemu.answers import check_answer
 
 TIMEOUT = 30.0
 """Seconds to wait for an answer. Some commands flush the guest's disks."""
+_MAX_MESSAGE = 1 << 20  # bytes
+_RATE, _PER_MESSAGE = 2 << 20, 1024  # bytes per second that are read, and those added for each message
 
 logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL + 1)  # its errors are raised too
 
@@ -26,6 +29,20 @@ class QemuRefused(Failed):
 
 class QemuGone(Failed):
     """QEMU has ended, or does not answer."""
+
+
+class _Client(QMPClient):
+    """Reads at a limited rate, so that a QEMU that floods its monitor does not delay the work for other guests."""
+
+    _owed = 0.0  # seconds
+
+    async def _do_recv(self) -> Message:
+        if self._owed > 0.02:
+            await asyncio.sleep(self._owed)
+            self._owed = 0.0
+        message = await super()._do_recv()
+        self._owed += (len(bytes(message)) + _PER_MESSAGE) / _RATE
+        return message
 
 
 class Monitor:
@@ -48,7 +65,7 @@ class Monitor:
         descriptor: int | None = None,
         timeout: float = TIMEOUT,
     ) -> Any:
-        """Run a command and return its result. Raises QemuRefused and QemuGone.
+        """Run a command and return its result (answers.py). Raises QemuRefused and QemuGone.
 
         descriptor: passed to QEMU together with the command.
         """
@@ -57,13 +74,15 @@ class Monitor:
                 client = await self._connect()
                 if descriptor is not None:
                     client.send_fd_scm(descriptor)
-                return await client.execute(command, arguments)
+                return check_answer(command, await client.execute(command, arguments))
         except ExecuteError as error:
             raise QemuRefused(f"QEMU: {str(error)[:300]}") from None
         except TimeoutError:
             raise QemuGone(f"QEMU has not answered for {timeout:g} s") from None
         except (QMPError, OSError, EOFError):
             raise QemuGone("QEMU has ended") from None
+        except (ValueError, KeyError, TypeError):
+            raise QemuGone(f"QEMU's answer to {command} is invalid") from None
 
     async def close(self) -> None:
         async with self._lock:
@@ -72,7 +91,7 @@ class Monitor:
     async def _connect(self) -> QMPClient:
         if self._client is None or self._client.runstate is not Runstate.RUNNING:
             await self._disconnect()
-            client = QMPClient()
+            client = _Client(readbuflen=_MAX_MESSAGE)
             client.events.event_filter = self._filter_event
             await client.connect(sockets.connect(str(self._path), 0))
             self._client = client

@@ -2,8 +2,9 @@
 
     RUN/NAME/           one QEMU. NAME is the guest's number, or `NUMBER-disks` for a QEMU that only copies its disks
         process         its process id and start time
-        launch          the guest's file as of the start, and the time of the start
+        launch          the guest's file and the sizes of its disks as of the start, and the time of the start
         patience        exists if the guest is protected; see guests/config/protection.py
+        output          locked until all of its output is in the console's file and in the log
         monitor, power  two QMP sockets: for the service, and for the shutdown of the host
         serialN, agent  the sockets of its serial ports and of the guest agent
         keys/keys.psk   the key of a transfer
@@ -26,6 +27,8 @@ from typing import Any, NamedTuple
 
 from clusterd.host import kernel
 from clusterd.host.process_stat import read_stat
+
+ALLOWED = Path("/etc/clusterd-storages")
 
 
 class Process(NamedTuple):
@@ -79,6 +82,11 @@ class Places(NamedTuple):
     @property
     def state(self) -> Path:
         return self.lab / "guests/state" if self.lab else Path("/var/lib/clusterd-guests")
+
+    @property
+    def allowed(self) -> Path | None:
+        """The file of the allowed storages (allowed.py). None in a lab, which allows all."""
+        return None if self.lab else ALLOWED
 
     def log(self, vmid: int) -> Path:
         return self.state / f"{vmid}.log"

@@ -1,4 +1,4 @@
-"""Runs inside the unit clusterd-guest@.service: becomes QEMU, and shuts the guest down with its host.
+"""Becomes QEMU within its limits, and shuts the guest down with its host. With systemd, it is clusterd-guest@.service.
 
 The unit has no access to disks or networks. Its standard input is a socket on which the service passes the command line
 and the open descriptors. So `systemctl start` alone cannot start a guest that belongs to another node.
@@ -9,25 +9,48 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import resource
 import select
 import socket
 import stat
-from collections.abc import Sequence
+import time
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from clusterd.host import kernel
+from guests.qemu.call_filter import install_filter
+from guests.qemu.output import relay_output
 from guests.qemu.places import Places, read_record
 
 _MAX_DESCRIPTORS = 253  # SCM_MAX_FD
 _QUIT_TIMEOUT = 20.0
+_MAX_ANSWER = 64 << 10  # bytes, with the events before it
 
 
-def send_launch(connection: socket.socket, command: Sequence[str], descriptors: Sequence[int], log: int) -> None:
-    """Pass a command line to `become_qemu`. The descriptors keep their numbers. log: receives QEMU's messages."""
-    socket.send_fds(connection, [b"\n"], [log, *descriptors])
-    connection.sendall(json.dumps({"command": command, "numbers": descriptors}).encode())
+class Launch(NamedTuple):
+    """The command line, the open files and the limits of a QEMU.
+
+    descriptors: those that it inherits. They keep their numbers.
+    log:         the file for its messages.
+    console:     the one of `descriptors` that is the file for its console, if any.
+    lock:        stays open until these two files have all of its output.
+    limits:      setrlimit(2)'s number of a resource, and its limit.
+    """
+
+    command: list[str]
+    descriptors: list[int]
+    log: int
+    console: int | None
+    lock: int
+    limits: list[tuple[int, int]]
+
+
+def send_launch(connection: socket.socket, launch: Launch) -> None:
+    """Pass a launch to `become_qemu`."""
+    numbers = [*launch.descriptors, launch.lock]
+    socket.send_fds(connection, [b"\n"], [launch.log, *numbers])
+    connection.sendall(json.dumps({**launch._asdict(), "numbers": numbers}).encode())
     connection.shutdown(socket.SHUT_WR)
 
 
@@ -45,7 +68,25 @@ def become_qemu() -> NoReturn:
     os.closerange(3, above)
     for descriptor, number in zip(parked, numbers, strict=True):
         os.dup2(descriptor, number)
-    os.execv(launch["command"][0], launch["command"])
+    if "limits" in launch:  # during an update, the service may still be of version 0.3.0
+        relay_output([2, *filter(None, [launch["console"]])], launch["lock"])
+        _restrict(launch["limits"])
+    os.dup2(2, 1)  # instead of the journal
+    os.execve(launch["command"][0], launch["command"], {})
+
+
+def _restrict(limits: list[tuple[int, int]]) -> None:
+    """Apply the limits. QEMU inherits that Python ignores SIGXFSZ, so a write beyond the limit only fails."""
+    for kind, wanted in limits:
+        hard = resource.getrlimit(kind)[1]
+        limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+        resource.setrlimit(kind, (limit, limit))
+    if os.geteuid() == 0:  # there is no unit
+        try:
+            kernel.make_mounts_read_only()
+        except OSError as error:
+            os.write(2, f"warning: QEMU can write to /tmp and /dev/shm: {error.strerror}\n".encode())
+    install_filter()
 
 
 def power_off(places: Places, name: str) -> None:
@@ -64,9 +105,17 @@ def power_off(places: Places, name: str) -> None:
 
 
 def _execute(folder: Path, command: str) -> dict[str, object]:
-    """Run a QMP command on QEMU's second monitor. Raises OSError."""
-    with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as lines:
+    """Run a QMP command on QEMU's second monitor. Return {} without a valid answer. Raises OSError."""
+    deadline, received = time.monotonic() + _QUIT_TIMEOUT, b""
+    with socket.socket(socket.AF_UNIX) as connection, suppress(ValueError, TypeError, RecursionError):
         connection.settimeout(_QUIT_TIMEOUT)
         connection.connect(str(folder / "power"))
         connection.sendall(b'{"execute": "qmp_capabilities"}{"execute": "%s", "id": 1}' % command.encode())
-        return next((answer.get("return", {}) for answer in map(json.loads, lines) if "id" in answer), {})
+        left = _MAX_ANSWER
+        while left and time.monotonic() < deadline and (more := connection.recv(left)):
+            left -= len(more)
+            *lines, received = (received + more).split(b"\n")
+            for answer in map(dict, map(json.loads, lines)):
+                if "id" in answer:
+                    return dict(answer.get("return", {}))
+    return {}

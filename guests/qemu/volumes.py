@@ -1,22 +1,30 @@
-"""Creates, opens, renames and removes volumes on this host. All functions block: run them in threads."""
+"""Creates, opens, renames and removes volumes on this host. All functions block: run them in threads.
+
+Every access goes through `check_allowed`, and every access to a file through `_pin_place`.
+"""
 
 from __future__ import annotations
 
 import errno
 import os
+import shutil
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from clusterd.client import ConfigRefused, Conflict, Failed
 from guests.config.storage import Storage, Volume
+from guests.qemu import allowed
+from guests.qemu.folders import name_of, pin_file, pin_folder
 from guests.qemu.places import Places, sync_path
 from guests.qemu.programs import run_program
 
 _QCOW2 = struct.Struct("!4sIQ44xI8xQ")  # magic, version, backing file, snapshots, incompatible features
 _EXTERNAL_DATA = 1 << 2
+_STATE = Storage("state", "dir", "")  # the service's own directory, which no storage.cfg can name
 
 
 class Unavailable(Failed):
@@ -48,19 +56,34 @@ class Volumes:
         self._places = places
 
     def path(self, volume: Volume) -> Path:
+        """Return the path of a volume, for messages. It may lead through links, so it must not be opened."""
         storage = volume.storage
         if storage.kind == "dir":
-            return self._directory(storage) / ("images" if volume.owner else "template") / volume.name
-        return Path("/dev/zvol" if storage.kind == "zfspool" else "/dev", storage.place, volume.name)
+            return self._directory(storage) / _inner_path(volume)
+        return _device_path(volume)
 
-    def scratch(self, volume: Volume, suffix: str) -> Path:
-        """Return the path for a temporary file with a part of a volume's data."""
+    def scratch(self, volume: Volume, suffix: str) -> Volume:
+        """Return a temporary qcow2 image for a part of a volume's data."""
         if volume.storage.kind == "dir":
-            return self.path(volume.variant(suffix))
-        return self._places.state / f"{volume.storage.name}.{volume.name}.{suffix}"
+            return replace(volume.variant(suffix), format="qcow2")
+        return Volume(_STATE, f"{volume.storage.name}.{volume.name}.{suffix}", volume.owner, "qcow2")
+
+    def check_allowed(self, storage: Storage) -> str:
+        """Return a storage's place. Raises ConfigRefused unless root allows it on this host."""
+        if storage is _STATE:
+            return os.path.realpath(self._places.state)
+        if self._places.allowed is None:
+            return os.path.realpath(self._directory(storage)) if storage.kind == "dir" else storage.place
+        own = replace(storage, place=str(self._directory(storage))) if storage.kind == "dir" else storage
+        if (place := allowed.place_of(own)) not in allowed.read_allowed(self._places.allowed):
+            host = os.uname().nodename
+            text = f"storage {storage.name}: root has not allowed {place} on {host}"
+            raise ConfigRefused(text, f"on {host}: {allowed.advise(place)}")
+        return place
 
     def check_storage(self, storage: Storage) -> None:
-        """Raise Unavailable if a storage cannot be used now."""
+        """Raise ConfigRefused if a storage is not allowed, and Unavailable if it cannot be used now."""
+        self.check_allowed(storage)
         if storage.kind != "dir":
             self._list_devices(storage)
         elif storage.mount and not os.path.ismount(storage.mount):
@@ -72,7 +95,19 @@ class Volumes:
         if volume.storage.kind != "dir":
             return volume.name in self._list_devices(volume.storage)
         self.check_storage(volume.storage)
-        return os.path.lexists(self.path(volume))
+        with suppress(FileNotFoundError):
+            return bool(self.stat(volume))
+        return False
+
+    def stat(self, volume: Volume) -> os.stat_result:
+        """Return the attributes of a volume that is a file."""
+        with self._pin_place(volume) as path:
+            return path.lstat()
+
+    def free_space(self, volume: Volume) -> int:
+        """Return the bytes that are free for a file whose directory exists."""
+        with self._pin_place(volume) as path:
+            return shutil.disk_usage(path.parent).free
 
     def create(self, volume: Volume, size: int) -> None:
         """Create an empty volume of `size` bytes. Raises Conflict if it exists."""
@@ -80,9 +115,8 @@ class Volumes:
         if self.exists(volume):
             raise Conflict(f"the volume {volume} exists already", f"check and remove {self.path(volume)}")
         if storage.kind == "dir":
-            self.path(volume).parent.mkdir(parents=True, exist_ok=True)
-            create_image(self.path(volume), volume.format, size)
-            sync_path(self.path(volume).parent.parent)
+            with self._pin_place(volume, create=True) as path:
+                _create_image(path, volume.format, size)
         elif storage.kind == "zfspool":
             run_program("zfs", "create", "-s", "-V", size, f"{storage.place}/{name}")
         elif storage.kind == "lvmthin":
@@ -96,29 +130,34 @@ class Volumes:
         if not self.exists(volume):
             return
         if storage.kind == "dir":
-            self.path(volume).unlink()
-            with suppress(OSError):  # the guest has other volumes
-                self.path(volume).parent.rmdir()
+            with self._pin_place(volume) as path:
+                path.unlink()
+                sync_path(path.parent)
+            if storage is not _STATE:
+                folder = Path(self.check_allowed(storage), _inner_path(volume)).parent
+                with suppress(OSError), pin_folder(folder.parent) as above:  # the guest has other volumes
+                    (above / folder.name).rmdir()
         elif storage.kind == "zfspool":
             run_program("zfs", "destroy", f"{storage.place}/{volume.name}")
         else:
             run_program("lvm", "lvremove", "-y", f"{storage.place}/{volume.name}")
 
     def rename(self, volume: Volume, to: Volume) -> None:
-        """Rename a volume within its storage. Raises Conflict if the new name exists."""
+        """Rename a volume within its directory or group. Raises Conflict if the new name exists."""
         storage = volume.storage
         if self.exists(to):
             raise Conflict(f"the volume {to} exists already", f"check and remove {self.path(to)}")
         if storage.kind == "dir":
-            self.path(volume).rename(self.path(to))
-            sync_path(self.path(to).parent)
+            with self._pin_place(volume) as path:
+                path.rename(path.with_name(Path(to.name).name))
+                sync_path(path.parent)
         elif storage.kind == "zfspool":
             run_program("zfs", "rename", f"{storage.place}/{volume.name}", f"{storage.place}/{to.name}")
         else:
             run_program("lvm", "lvrename", storage.place, volume.name, to.name)
 
     def activate(self, volume: Volume) -> Path:
-        """Make a volume accessible and return its path. Raises Unavailable if it does not exist."""
+        """Make a volume accessible and return its `path`. Raises Unavailable if it does not exist."""
         storage = volume.storage
         if not self.exists(volume):
             raise Unavailable(f"the volume {volume} does not exist", f"expected at {self.path(volume)}")
@@ -130,19 +169,47 @@ class Volumes:
                 run_program("lvm", "lvchange", "--refresh", f"{storage.place}/{volume.name}")
         return self.path(volume)
 
+    @contextmanager
+    def pin(self, volume: Volume) -> Iterator[Path]:
+        """Yield a name under which this process and its children reach a volume, and no other file.
+
+        Raises ConfigRefused for an image that needs another file. A program that has this user's rights may interpret
+        a qcow2 image only if it `is_private`, because others could add such a reference at any time.
+        """
+        self.activate(volume)
+        with self._pin_place(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:
+            if volume.format == "qcow2" and read_header(pinned).needs_other_file:
+                text = f"the volume {volume} refers to another file"
+                raise ConfigRefused(text, "merge both with `qemu-img convert`")
+            yield pinned
+
+    def sync(self, volume: Volume) -> None:
+        """Wait until a volume is on disk."""
+        with self.pin(volume) as pinned:
+            sync_path(pinned)
+
     def open(self, volume: Volume, *, direct: bool, read_only: bool = False) -> Image:
-        """Open a volume for QEMU. Raises ConfigRefused for an image that needs another file."""
-        path = self.activate(volume)
-        if volume.format == "qcow2" and _read_header(path).needs_other_file:
-            raise ConfigRefused(f"the volume {volume} refers to another file", "merge both with `qemu-img convert`")
-        return open_image(path, volume.format, direct=direct, read_only=read_only, device=volume.storage.kind != "dir")
+        """Open a volume for QEMU. See `pin`."""
+        flags, opened = os.O_CLOEXEC | (os.O_DIRECT if direct else 0), list[int]()
+        modes = (os.O_RDONLY,) if read_only else (os.O_RDONLY, os.O_RDWR)
+        with self.pin(volume) as pinned:
+            try:
+                opened.extend(os.open(pinned, flags | mode) for mode in modes)
+            except OSError as error:
+                for descriptor in opened:
+                    os.close(descriptor)
+                if error.errno == errno.EINVAL and direct:
+                    text = f"the file system of {self.path(volume)} does not support cache=none"
+                    raise Failed(text, "add cache=writeback to the disk's line") from None
+                raise
+        return Image(tuple(opened), volume.format, volume.storage.kind != "dir", direct)
 
     def identify(self, volume: Volume) -> str:
         """Return a name that is the same on two hosts if they see the same volume; "" if it does not exist."""
         if volume.storage.kind == "zfspool" or not self.exists(volume):  # no two hosts can import a pool
             return ""
         if volume.storage.kind == "dir":
-            return str(self.path(volume).lstat().st_ino)
+            return str(self.stat(volume).st_ino)
         return run_program(
             "lvm", "lvs", "--noheadings", "-o", "lv_uuid", f"{volume.storage.place}/{volume.name}"
         ).strip()
@@ -150,16 +217,34 @@ class Volumes:
     def has_snapshots(self, volume: Volume) -> bool:
         """Return True if a volume has snapshots, which a copy of its content would lack."""
         if volume.storage.kind == "zfspool":
+            self.check_allowed(volume.storage)
             dataset = f"{volume.storage.place}/{volume.name}"
             return bool(run_program("zfs", "list", "-H", "-t", "snapshot", "-o", "name", dataset).strip())
-        return volume.format == "qcow2" and bool(_read_header(self.activate(volume)).snapshots)
+        if volume.format != "qcow2":
+            return False
+        with self.pin(volume) as pinned:
+            return bool(read_header(pinned).snapshots)
+
+    @contextmanager
+    def _pin_place(self, volume: Volume, *, create: bool = False) -> Iterator[Path]:
+        """Yield a path to a volume of which only the last part can be a link. create: also its directory."""
+        place = self.check_allowed(volume.storage)
+        if volume.storage.kind != "dir":
+            yield _device_path(volume)
+            return
+        path = Path(place, _inner_path(volume))
+        with pin_folder(path.parent, create=create) as folder:
+            yield folder / path.name
 
     def _directory(self, storage: Storage) -> Path:
         """Return a storage's directory. Each node of a lab has its own below the lab, unless the storage is shared."""
+        if storage is _STATE:
+            return self._places.state
         lab = self._places.lab
         return lab / "guests/storage" / storage.name if lab and not storage.shared else Path(storage.place)
 
     def _list_devices(self, storage: Storage) -> list[str]:
+        self.check_allowed(storage)
         try:
             if storage.kind == "zfspool":
                 listed = run_program("zfs", "list", "-H", "-d", "1", "-o", "name", "-t", "volume", storage.place)
@@ -169,64 +254,47 @@ class Volumes:
             raise Unavailable(f"storage {storage.name}: {error.message}", error.hint) from None
 
 
-def create_image(path: Path, image_format: str, size: int) -> None:
-    """Create an empty image that only this user can read, and wait until it is on disk."""
-    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
-    try:
-        with pin_image(path, image_format) as name:
-            run_program("qemu-img", "create", "-q", "-f", image_format, name, size)
-    except Failed:
-        path.unlink(missing_ok=True)
-        raise
-    sync_path(path)
+def _inner_path(volume: Volume) -> Path:
+    """Return the path of a file below its storage's directory."""
+    return Path("" if volume.storage is _STATE else "images" if volume.owner else "template", volume.name)
+
+
+def _device_path(volume: Volume) -> Path:
+    return Path("/dev/zvol" if volume.storage.kind == "zfspool" else "/dev", volume.storage.place, volume.name)
+
+
+def _create_image(path: Path, image_format: str, size: int) -> None:
+    """Create an empty image that only this user can read, and wait until it is on disk.
+
+    qemu-img reads a new qcow2 header back, so it writes that to memory, where nobody can replace it.
+    """
+    with (
+        open(os.memfd_create("image"), "rb") as draft,  # noqa: PTH123
+        open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb") as file,  # noqa: PTH123
+    ):
+        try:
+            target = file if image_format == "raw" else draft
+            run_program("qemu-img", "create", "-q", "-f", image_format, "--", name_of(target.fileno()), size)
+            shutil.copyfileobj(draft, file)
+            file.flush()
+        except (Failed, OSError):
+            path.unlink(missing_ok=True)
+            raise
+        os.fsync(file.fileno())
     sync_path(path.parent)
 
 
-def open_image(path: Path, image_format: str, *, direct: bool, read_only: bool = False, device: bool = False) -> Image:
-    """Open a file or a block device. A file must not be a symbolic link, which could lead to any file of the host."""
-    flags = os.O_CLOEXEC | (os.O_DIRECT if direct else 0) | (0 if device else os.O_NOFOLLOW)
-    modes = (os.O_RDONLY,) if read_only else (os.O_RDONLY, os.O_RDWR)
-    opened: list[int] = []
-    try:
-        opened.extend(os.open(path, flags | mode) for mode in modes)
-    except OSError as error:
-        Image(tuple(opened), image_format, device, direct).close()
-        if error.errno == errno.EINVAL and direct:
-            text = f"the file system of {path} does not support cache=none"
-            raise Failed(text, "add cache=writeback to the disk's line") from None
-        raise
-    return Image(tuple(opened), image_format, device, direct)
-
-
-@contextmanager
-def pin_image(path: Path, image_format: str, *, device: bool = False, own: bool = False) -> Iterator[str]:
-    """Yield a name under which qemu-img, which has this user's rights, reaches this image and no other file.
-
-    own: refuse a file that another user could change meanwhile. Raises ConfigRefused and OSError.
-    """
-    image = open_image(path, image_format, direct=False, read_only=True, device=device)
-    try:
-        stat, name = os.fstat(image.descriptors[0]), f"/proc/{os.getpid()}/fd/{image.descriptors[0]}"
-        if own and not device and (stat.st_uid != os.geteuid() or stat.st_mode & 0o022):
-            raise ConfigRefused(f"another user can change {path}", "make it root's alone, with chown and chmod")
-        if image_format == "qcow2" and _read_header(Path(name)).needs_other_file:
-            raise ConfigRefused(f"{path} refers to another file")
-        yield name
-    finally:
-        image.close()
-
-
-class _Header(NamedTuple):
+class Header(NamedTuple):
     """The facts of a qcow2 image. needs_other_file: it has a backing file, or keeps its data in another file."""
 
     needs_other_file: bool = False
     snapshots: int = 0
 
 
-def _read_header(path: Path) -> _Header:
-    """Source: QEMU's docs/interop/qcow2, "Header"."""
+def read_header(path: Path) -> Header:
+    """Read the start of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
     with path.open("rb") as file:
         magic, version, backing, snapshots, features = _QCOW2.unpack(file.read(_QCOW2.size).ljust(_QCOW2.size, b"\0"))
     if magic != b"QFI\xfb":
-        return _Header()
-    return _Header(bool(backing or (version > 2 and features & _EXTERNAL_DATA)), snapshots)
+        return Header()
+    return Header(bool(backing or (version > 2 and features & _EXTERNAL_DATA)), snapshots)

@@ -123,7 +123,7 @@ async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Chec
                 text = f"its processors are from {processor_vendor()}, those of {guest.node} from {processor.vendor}"
                 raise ConfigRefused(text, "shut the guest down, and then move it")
         await asyncio.to_thread(check_machine, host, machine, storages)
-        local = storages.local_volumes(machine.disks)
+        local = storages.incoming_volumes(guest.vmid, machine.disks)
         if local.keys() != offer.sizes.keys():
             raise Conflict("storage.cfg has changed meanwhile", "run the command again")
         for key, volume in local.items():
@@ -179,15 +179,15 @@ class _Reception:
             if instance := await self._launch():
                 await channels.install_key(instance, offer.key, "server")
                 if checked.local:
-                    ports["disks"] = await export_disks(instance, checked.local, checked.address)
+                    ports["disks"] = await export_disks(instance, checked.local, checked.address, offer)
             if checked.online:
-                listener = opened.enter_context(channels.listen(checked.address))
+                listener = opened.enter_context(channels.listen(checked.address, offer.address, offer.ports))
                 ports["memory"] = listener.getsockname()[1]
             await self._source.send("ready", address=checked.address, warnings=warnings, **ports)
             if instance is None or not checked.online:
                 await self._activity.wait_for(self._source, "complete")
                 return
-            with await channels.accept_memory(listener, offer.address, offer.key, self._check_source) as connection:
+            with await channels.accept_memory(listener, offer.key, self._check_source) as connection:
                 await instance.execute("getfd", {"fdname": "memory"}, descriptor=connection.fileno())
         await memory_transfer.configure(instance, "late-block-activate", secure=offer.route.secure)
         await instance.execute("migrate-incoming", {"uri": "fd:memory"})

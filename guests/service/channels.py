@@ -1,5 +1,9 @@
 """Opens the TCP connections over which two QEMUs exchange disks and memory. QEMU only receives the open sockets.
 
+The source binds its ports first, and names them in its offer. On each port of the target, the kernel drops all packets
+that do not come from these, so neither the service nor QEMU ever sees another connection. A source of version 0.3.0
+names only its address.
+
 Both QEMUs authenticate and encrypt with TLS and a key that is made for one transfer, and travels through the cluster's
 encrypted links. A connection for memory starts with a token that is derived from the key, so that no other host can
 feed the target even if the migration is insecure.
@@ -12,8 +16,8 @@ import errno
 import hashlib
 import hmac
 import socket
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from clusterd.client import Failed
@@ -22,6 +26,7 @@ from clusterd.host import interfaces
 from guests.config.options import choose_address
 from guests.qemu.instance import POLL, Instance
 from guests.service.host import Host
+from guests.service.source_filter import accept_only
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
@@ -33,6 +38,7 @@ SILENCE = 5.0
 KEY_BYTES = 32
 TLS = "tls"
 """The id of QEMU's object with the key."""
+_MAX_WAITING = 64  # connections that have not sent their token yet
 
 
 async def own_address(host: Host, me: Node, network: str) -> str:
@@ -62,12 +68,16 @@ async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
     await instance.execute("object-add", options | ({"username": "guest"} if endpoint == "client" else {}))
 
 
-def listen(address: str) -> socket.socket:
-    """Listen on the first free port. Its connections fail within SILENCE if the source disappears. Raises Failed."""
+def listen(address: str, source: str, source_ports: Collection[int]) -> socket.socket:
+    """Listen on the first free port, only for the source. Raises Failed.
+
+    Connections fail within SILENCE if the source disappears. source_ports: empty if they are unknown.
+    """
     for port in PORTS:
         listener, place = _new_socket(address, port)
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            accept_only(listener, source, source_ports)
             listener.bind(place)
             listener.listen()
             return listener
@@ -78,47 +88,73 @@ def listen(address: str) -> socket.socket:
     raise Failed(f"the TCP ports {PORTS[0]} to {PORTS[-1]} of {address} are in use", "move fewer guests at once")
 
 
-async def connect(source: str, address: str, port: int, key: bytes | None = None) -> socket.socket:
-    """Connect from one of this node's addresses. key: given for memory. Raises Failed."""
-    loop, (connection, own) = asyncio.get_running_loop(), _new_socket(source, 0)
+@contextmanager
+def reserve(address: str, count: int) -> Iterator[list[socket.socket]]:
+    """Yield sockets for `connect`, each bound to a port that no other process can use meanwhile. Raises Failed."""
+    with ExitStack() as opened:
+        yield [opened.enter_context(_bind(address)) for _ in range(count)]
+
+
+def ports_of(reserved: list[socket.socket]) -> list[int]:
+    return [one.getsockname()[1] for one in reserved]
+
+
+def _bind(address: str) -> socket.socket:
+    made, place = _new_socket(address, 0)
     try:
-        connection.bind(own)
+        made.bind(place)
+    except OSError as error:
+        made.close()
+        raise Failed(f"cannot connect from {address}: {error.strerror}") from None
+    return made
+
+
+async def connect(connection: socket.socket, address: str, port: int, key: bytes | None = None) -> None:
+    """Connect a reserved socket. key: given for memory. Raises Failed."""
+    loop, source = asyncio.get_running_loop(), connection.getsockname()[0]
+    try:
         await asyncio.wait_for(loop.sock_connect(connection, _resolve(address, port)[1]), SILENCE)
         await loop.sock_sendall(connection, _token(key) if key else b"")
     except OSError as error:
-        connection.close()
         reason = errno.errorcode.get(error.errno or errno.ETIMEDOUT)
         hint = f"check the network, and allow the TCP ports {PORTS[0]} to {PORTS[-1]} between the nodes"
         raise Failed(f"cannot connect from {source} to {address} port {port}: {reason}", hint) from None
-    return connection
 
 
-async def accept_memory(listener: socket.socket, source: str, key: bytes, check: Callable[[], None]) -> socket.socket:
-    """Return the connection that comes from the source and starts with the token. Others are closed.
+async def accept_memory(listener: socket.socket, key: bytes, check: Callable[[], None]) -> socket.socket:
+    """Return the first connection that starts with the token. Others are closed, and none is waited for.
 
     check: called regularly; raises an error to end the wait.
     """
-    while True:
-        check()
-        try:
-            connection, peer = listener.accept()
-        except (BlockingIOError, ConnectionError):
-            await asyncio.sleep(POLL / 10)
-            continue
-        connection.setblocking(False)
-        if peer[0].partition("%")[0] == source.partition("%")[0] and await _starts_with(connection, _token(key)):
-            return connection
-        connection.close()
-        await asyncio.sleep(0)
-
-
-async def _starts_with(connection: socket.socket, token: bytes) -> bool:
-    loop, received = asyncio.get_running_loop(), b""
-    with suppress(OSError):
-        async with asyncio.timeout(SILENCE):
-            while len(received) < len(token) and (more := await loop.sock_recv(connection, len(token) - len(received))):
-                received += more
-    return hmac.compare_digest(received, token)
+    token = _token(key)
+    waiting: dict[socket.socket, bytes] = {}  # with what each has sent, the oldest first
+    try:
+        while True:
+            check()
+            pause = POLL / 10
+            with suppress(BlockingIOError, ConnectionError):
+                waiting[listener.accept()[0]], pause = b"", 0.0
+            for connection, received in list(waiting.items()):
+                try:
+                    more = connection.recv(len(token) - len(received), socket.MSG_DONTWAIT)
+                except BlockingIOError:
+                    continue
+                except OSError:
+                    more = b""
+                waiting[connection] = received = received + more
+                if not more or len(received) == len(token):
+                    del waiting[connection]
+                    if hmac.compare_digest(received, token):
+                        connection.setblocking(False)
+                        return connection
+                    connection.close()
+            if len(waiting) > _MAX_WAITING:
+                del waiting[oldest := next(iter(waiting))]
+                oldest.close()
+            await asyncio.sleep(pause)
+    finally:
+        for connection in waiting:
+            connection.close()
 
 
 def _token(key: bytes) -> bytes:

@@ -1,6 +1,6 @@
 """Relays a guest's first serial port, and reads its log, for a command on any node.
 
-Output comes from the file into which QEMU copies it, so none is lost before a user attaches or while the guest moves.
+Output comes from the file to which it is copied, so none is lost before a user attaches or while the guest moves.
 """
 
 from __future__ import annotations
@@ -17,13 +17,11 @@ from clusterd.control import sockets
 from guests.cluster.calls import Call
 from guests.config.machine import parse_machine
 from guests.qemu.instance import Instance
+from guests.qemu.output import KEPT
 from guests.service.activity import Caller
 from guests.service.host import Host
 from guests.service.power import Answer
 
-KEPT = 64 << 10
-"""Bytes of a log that are kept when it is trimmed."""
-_LIMIT = 16 * KEPT
 _TICK, _PIECE = 0.02, 4096  # seconds and bytes; they limit a guest's share of the ring
 _MAX_INPUT = 64 << 10
 
@@ -52,7 +50,8 @@ async def _relay(call: Call, instance: Instance, output: BinaryIO, port: Path) -
     typed, connection = b"", None
     try:
         while not call.cancelled and not call.lost:
-            has_ended = instance.ended.is_set()
+            if has_ended := instance.ended.is_set():
+                await instance.wait_for_output()
             if output.tell() > _size(output):  # the file was trimmed
                 output.seek(0, os.SEEK_END)
             if data := output.read(_PIECE):
@@ -76,13 +75,6 @@ async def _relay(call: Call, instance: Instance, output: BinaryIO, port: Path) -
 async def read_log(host: Host, _: Caller, vmid: int, lines: int) -> Answer:
     """Return the last lines of a guest's log on this node."""
     return {"lines": _read_end(host.places.log(vmid)).decode(errors="replace").splitlines()[-max(1, lines) :]}
-
-
-def trim(path: Path) -> None:
-    """Shorten a file to which QEMU appends, because a guest decides how fast it grows."""
-    with suppress(OSError):
-        if path.stat().st_size > _LIMIT:
-            path.write_bytes(_read_end(path))
 
 
 def _read_end(path: Path) -> bytes:

@@ -12,10 +12,12 @@ import time
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
+from clusterd.client import ConfigRefused
 from guests.config.storage import Storages, Volume
+from guests.qemu.folders import is_private
 from guests.qemu.places import Places, read_record, remove_record, write_record
 from guests.qemu.programs import run_program
-from guests.qemu.volumes import Volumes, pin_image
+from guests.qemu.volumes import Volumes
 
 _KIND = "copy"
 
@@ -79,7 +81,7 @@ class Copies:
         """Remove the data of an update that was not completed."""
         self.finish(vmid, storages)
         for volume in volumes:
-            self._volumes.scratch(volume, "delta").unlink(missing_ok=True)
+            self._volumes.remove(self._volumes.scratch(volume, "delta"))
             self._volumes.remove(volume.variant("new"))
 
     def demote(self, vmid: int, copy: Copy, storages: Storages) -> None:
@@ -119,20 +121,29 @@ class Copies:
         self._volumes.rename(volume, aside)
         return f"an older {volume} was in the way; remove it when you no longer need it: {self._volumes.path(aside)}"
 
+    def can_merge(self, volume: Volume) -> bool:
+        """Return True if a volume has a copy to which changed blocks can be applied. Otherwise, it must be replaced."""
+        copy = volume.variant("copy")
+        if not self._volumes.exists(copy):
+            return False
+        with self._volumes.pin(copy) as pinned:
+            return volume.storage.kind != "dir" or is_private(pinned)
+
     def _merge(self, volume: Volume) -> None:
-        path = self._volumes.activate(volume.variant("copy"))  # first: a storage that is late has no delta either
-        delta, is_device = self._volumes.scratch(volume, "delta"), volume.storage.kind != "dir"
-        if not delta.exists():
+        copy, delta = volume.variant("copy"), self._volumes.scratch(volume, "delta")
+        self._volumes.activate(copy)  # first: a storage that is late has no delta either
+        if not self._volumes.exists(delta):
             return
-        with (
-            pin_image(path, volume.format, device=is_device, own=True) as base_path,
-            pin_image(delta, "qcow2", own=True) as delta_path,
-        ):
-            file = {"driver": "host_device" if is_device else "file", "filename": base_path}
+        is_device = volume.storage.kind != "dir"
+        with self._volumes.pin(copy) as base_path, self._volumes.pin(delta) as delta_path:
+            if not is_device and not (is_private(base_path) and is_private(delta_path)):
+                text = f"another user or host can change {self._volumes.path(copy)} or its changed blocks"
+                raise ConfigRefused(text, "make them root's alone, with chown and chmod")
+            file = {"driver": "host_device" if is_device else "file", "filename": str(base_path)}
             base = {"driver": volume.format, "file": file, **({"backing": None} if volume.format == "qcow2" else {})}
-            image = {"driver": "qcow2", "file": {"driver": "file", "filename": delta_path}, "backing": base}
+            image = {"driver": "qcow2", "file": {"driver": "file", "filename": str(delta_path)}, "backing": base}
             run_program("qemu-img", "commit", "-q", "-d", "-t", "writeback", f"json:{json.dumps(image)}")
-        remove_record(delta)
+        self._volumes.remove(delta)
 
     def _save(self, vmid: int, copy: Copy) -> None:
         write_record(self._places.record(vmid, _KIND), copy, durable=True)

@@ -45,7 +45,7 @@ class Order:
 
 
 async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> Answer:
-    """Create a guest and its disks. vmid: None for the next free number. The answer says where the disks are."""
+    """Create a guest and its disks. vmid: None for the next free number. Commands of 0.3 need `disks`."""
     while True:
         number = vmid or await numbers.next_number(host.cluster, reserve=False)
         if not vmid and (other := host.activities.get(number)):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -208,10 +209,11 @@ class _Departure:
         failure: ClientError | OSError = Failed(f"{plan.target['name']} did not take the guest")
         try:
             if self._guest is None and not plan.local:
-                await self._hand_over(None)
+                await self._hand_over(None, [])
             else:
-                async with open_disks(host, plan.machine, plan.local) as instance:
-                    await self._hand_over(instance)
+                with channels.reserve(plan.address, len(plan.local) + (self._guest is not None)) as reserved:
+                    async with open_disks(host, plan.machine, plan.local) as instance:
+                        await self._hand_over(instance, reserved)
         except (ClientError, OSError) as error:
             failure = error
         if not self._confirmed and (not self._released or await tree.void(host.cluster, plan.guest, activity.on_doubt)):
@@ -221,11 +223,11 @@ class _Departure:
         await self._leave()
         return _describe(plan, self._guest is not None, self._address, self._pause)
 
-    async def _hand_over(self, instance: Instance | None) -> None:
+    async def _hand_over(self, instance: Instance | None, reserved: list[socket.socket]) -> None:
         """Copy the guest, and wait for the target's confirmation. instance: None if there is nothing to copy."""
-        plan = self._plan
+        plan, ports = self._plan, channels.ports_of(reserved)
         self._sizes = await read_sizes(instance, plan.local) if instance else {}
-        offer = asdict(Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities))
+        offer = asdict(Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities, ports))
         processor, call = await _read_processor(self._guest), self._host.exchange.call
         async with call(plan.target, "arrive", offer=offer, processor=processor, generation=plan.generation) as target:
             ready = await self._wait_until_ready(target)
@@ -233,7 +235,7 @@ class _Departure:
                 await self._release_disks(target)
                 await self._wait_for_confirmation(target)
                 return
-            sender = Sender(instance, self._activity, target, plan.address, plan.route.limit)
+            sender = Sender(instance, self._activity, target, reserved, plan.route.limit)
             try:
                 await self._copy(sender, ready)
                 await self._wait_for_confirmation(target)

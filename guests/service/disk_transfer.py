@@ -22,6 +22,7 @@ from guests.qemu.monitor import TIMEOUT, QemuGone, QemuRefused
 from guests.service import channels
 from guests.service.activity import Activity
 from guests.service.channels import SILENCE, TLS
+from guests.service.offer import Offer
 
 TEMPORARY = "tmp-"
 """The prefix of the block nodes that exist only during a transfer."""
@@ -35,14 +36,16 @@ async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
 
 
 async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:
-    """Return the bytes that the guest sees of each disk."""
-    nodes = await read_nodes(instance)
+    """Return the size of each disk. Other nodes create volumes of that size, so QEMU is not asked."""
+    if instance.sizes:
+        return {key: instance.sizes[key] for key in keys}
+    nodes = await read_nodes(instance)  # version 0.3.0 has started it
     return {key: nodes[key]["image"]["virtual-size"] for key in keys}
 
 
-async def export_disks(instance: Instance, keys: Collection[str], address: str) -> int:
-    """Let the QEMU that has the same key write to these disks. Return the TCP port."""
-    with channels.listen(address) as listener:
+async def export_disks(instance: Instance, keys: Collection[str], address: str, offer: Offer) -> int:
+    """Let the source's QEMU, which has the same key, write to these disks. Return the TCP port."""
+    with channels.listen(address, offer.address, offer.ports) as listener:
         await instance.execute("getfd", {"fdname": "nbd"}, descriptor=listener.fileno())
         port: int = listener.getsockname()[1]
     await instance.execute("nbd-server-start", {"addr": {"type": "fd", "data": {"str": "nbd"}}, "tls-creds": TLS})
@@ -78,14 +81,16 @@ async def clean_up(instance: Instance) -> None:
 class Sender:
     """The source's side of a transfer.
 
-    target: the call to the other node's service.
-    source: this node's address.
-    limit:  KiB per second for all disks together, or 0.
+    target:   the call to the other node's service.
+    reserved: the sockets whose ports the offer has named.
+    limit:    KiB per second for all disks together, or 0.
     """
 
-    def __init__(self, instance: Instance, activity: Activity, target: Call, source: str, limit: int) -> None:
+    def __init__(
+        self, instance: Instance, activity: Activity, target: Call, reserved: list[socket.socket], limit: int
+    ) -> None:
         self.instance, self.activity, self.target = instance, activity, target
-        self._source = source
+        self._reserved = list(reserved)
         self._limit = limit
         self._connections: list[socket.socket] = []
 
@@ -104,7 +109,8 @@ class Sender:
 
     async def pass_connection(self, name: str, address: str, port: int, key: bytes | None = None) -> None:
         """Connect to the target, and give QEMU the connection under a name."""
-        self._connections.append(connection := await channels.connect(self._source, address, port, key))
+        await channels.connect(connection := self._reserved.pop(), address, port, key)
+        self._connections.append(connection)
         await self.instance.execute("getfd", {"fdname": name}, descriptor=connection.fileno())
 
     async def attach(self, keys: Collection[str], address: str, port: int) -> None:

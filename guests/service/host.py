@@ -41,6 +41,7 @@ class Host:
     instances:  the QEMUs of guests, by number. One that has just ended may still be listed.
     activities: the operations in progress, by guest.
     troubles:   what needs attention, by guest and subject.
+    refused:    the storages that root does not allow; `unmet` has the problems that this causes.
     shutting_down: the guests whose power button a user has pressed. They stay off, even if they take long.
     changed:    set when a guest, its file or the cluster may have changed; the supervisor waits for it.
     """
@@ -58,6 +59,8 @@ class Host:
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
         self.troubles: dict[tuple[int, str], Trouble] = {}
+        self.refused: tuple[str, ...] = ()
+        self.unmet: list[Trouble] = []
         self.shutting_down: set[int] = set()
         self.absences = Absences()
         self.is_stopping = False
@@ -140,11 +143,10 @@ class Host:
 
     async def announce(self, activity: Activity, text: str) -> None:
         """Record what has happened to a guest in the logs and in the cluster's history. text: starts with a verb."""
-        user = activity.caller.user
-        text += f" (by {user})" if user else ""
-        self.note(activity.vmid, text)
+        user = activity.caller.user  # only a claim; the daemon has recorded the request with the real caller
+        self.note(activity.vmid, f"{text} (by {user})" if user else text)
         with suppress(ClientError):
-            await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterctl" if user else "clusterd")
+            await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterd-guests")
 
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
         """Report a problem until it is replaced, or withdraw it."""
@@ -168,7 +170,8 @@ class Host:
             failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
             self._stalls = {one: self._stalls.get(one, now) for one in _find_stalls(busy, failed)}
             stalls = [one._replace(since=since) for one, since in self._stalls.items()]
-            report = Report(0, 0, busy, self.copies.times(), sorted([*self.troubles.values(), *stalls]))
+            troubles = sorted([*self.troubles.values(), *stalls, *self.unmet])
+            report = Report(0, 0, busy, self.copies.times(), troubles, self.refused)
             last, when = self._published
             if report != last or time.monotonic() > when + reports.INTERVAL / 2:
                 data = report._replace(time=now, memory=available_memory()).encode()

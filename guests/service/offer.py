@@ -18,6 +18,7 @@ class Offer:
     sizes:   the key of each local disk -> its bytes.
     key:     for TLS.
     identities: the key of each local disk -> its identity (guests/qemu/volumes.py).
+    ports:   the source's TCP ports, one for each connection. Version 0.3.0 names none.
     """
 
     guest: Guest
@@ -26,6 +27,7 @@ class Offer:
     sizes: dict[str, int]
     key: bytes = field(repr=False)
     identities: dict[str, str] = field(default_factory=dict)
+    ports: list[int] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)

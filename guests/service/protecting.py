@@ -84,7 +84,8 @@ async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
     try:
         await asyncio.to_thread(check_machine, host, parse_machine(guest.vmid, guest.text), await host.read_storages())
     except ClientError as error:
-        raise Conflict(f"{(await tree.require_node(host.cluster))['name']} cannot run it: {error.message}") from None
+        name, hint = (await tree.require_node(host.cluster))["name"], f" ({error.hint})" if error.hint else ""
+        raise Conflict(f"{name} cannot run it: {error.message}{hint}") from None
     return {"virtual": not host.places.in_lab and watchdog.is_virtual()}
 
 

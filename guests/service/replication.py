@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from pathlib import Path
 
 from clusterd.cli.output import format_size
 from clusterd.client import Conflict, Failed, LimitExceeded, NotFound
@@ -27,8 +25,8 @@ from guests.config.options import read_route
 from guests.config.storage import Volume
 from guests.qemu.command_line import block_node
 from guests.qemu.instance import Instance
-from guests.qemu.places import read_record, sync_path, write_record
-from guests.qemu.volumes import Image, create_image, open_image
+from guests.qemu.places import read_record, write_record
+from guests.qemu.volumes import Image
 from guests.service import changed_blocks, channels
 from guests.service.activity import Activity, Caller, Rank
 from guests.service.copies import Copy
@@ -82,15 +80,17 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
             raise Conflict(f"guest {vmid} is paused")
         if is_stopped:
             await _track_unchanged(host, instance, vmid, local, target["id"])
-        offer = Offer(guest, route, address, await read_sizes(instance, local), os.urandom(channels.KEY_BYTES))
+        sizes, key = await read_sizes(instance, local), os.urandom(channels.KEY_BYTES)
         changes = await changed_blocks.read_changes(instance, local, target["id"])
         known = {generation: sum(counts.values()) for generation, counts in changes.items()}
-        async with host.exchange.call(target, "receive-copy", offer=asdict(offer), generations=known) as call:
-            sender = Sender(instance, activity, call, address, route.limit)
-            try:
-                generation, size = await _send(host, sender, offer, local, target["id"])
-            finally:
-                await sender.close()
+        with channels.reserve(address, len(local)) as reserved:
+            offer = Offer(guest, route, address, sizes, key, ports=channels.ports_of(reserved))
+            async with host.exchange.call(target, "receive-copy", offer=asdict(offer), generations=known) as call:
+                sender = Sender(instance, activity, call, reserved, route.limit)
+                try:
+                    generation, size = await _send(host, sender, offer, local, target["id"])
+                finally:
+                    await sender.close()
         await changed_blocks.stop_tracking(instance, target["id"], keep=generation)
     if is_stopped:
         await asyncio.to_thread(_record_unchanged, host, vmid, local, target["id"], generation)
@@ -114,7 +114,7 @@ async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Vo
     changes = (await changed_blocks.read_changes(instance, local, node))[base]
     for key, volume in local.items():
         await _add_delta(
-            instance, key, host.volumes.scratch(volume, "changes"), offer.sizes[key], sum(changes.values())
+            host, instance, key, host.volumes.scratch(volume, "changes"), offer.sizes[key], sum(changes.values())
         )
     generation, taken = changed_blocks.new_generation(), time.monotonic()
     actions = await changed_blocks.plan_tracking(instance, local, node, generation)
@@ -133,17 +133,17 @@ async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Vo
     return generation, size + changed
 
 
-async def _add_delta(instance: Instance, key: str, path: Path, size: int, needed: int) -> None:
+async def _add_delta(host: Host, instance: Instance, key: str, delta: Volume, size: int, needed: int) -> None:
     """Give QEMU a temporary image without a name. A full disk below it would fail the guest's own writes."""
 
     def create() -> Image:
-        _require_room(path, needed)
-        path.unlink(missing_ok=True)
-        create_image(path, "qcow2", size)
+        _require_room(host, delta, needed)
+        host.volumes.remove(delta)
+        host.volumes.create(delta, size)
         try:
-            return open_image(path, "qcow2", direct=False)
+            return host.volumes.open(delta, direct=False)
         finally:
-            path.unlink()
+            host.volumes.remove(delta)
 
     image = await asyncio.to_thread(create)
     fdset: dict[str, int] = {}
@@ -157,10 +157,12 @@ async def _add_delta(instance: Instance, key: str, path: Path, size: int, needed
     await instance.execute("blockdev-add", {**block_node(_delta(key), image, fdset["fdset-id"]), "backing": empty})
 
 
-def _require_room(path: Path, needed: int) -> None:
+def _require_room(host: Host, delta: Volume, needed: int) -> None:
     """Raise LimitExceeded unless a file has room for these changed bytes, and for those that are still to come."""
-    if shutil.disk_usage(path.parent).free < 2 * needed + _SPARE:
-        raise LimitExceeded(f"{path.parent} has no room for {format_size(needed)} of changed blocks")
+    if host.volumes.free_space(delta) < 2 * needed + _SPARE:
+        raise LimitExceeded(
+            f"{host.volumes.path(delta).parent} has no room for {format_size(needed)} of changed blocks"
+        )
 
 
 def _delta(key: str) -> str:
@@ -169,7 +171,7 @@ def _delta(key: str) -> str:
 
 def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
     """Return what shows that another program has changed a raw image. Block devices have nothing of the kind."""
-    files = {str(one): host.volumes.path(one).stat() for one in local.values() if one.name.endswith(".raw")}
+    files = {str(one): host.volumes.stat(one) for one in local.values() if one.name.endswith(".raw")}
     return {name: [stat.st_ino, stat.st_mtime_ns] for name, stat in files.items()}
 
 
@@ -200,7 +202,7 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
     ) as activity:
         await _require_owner(host, offer)
         storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
-        local = storages.local_volumes(machine.disks)
+        local = storages.incoming_volumes(guest.vmid, machine.disks)
         if local.keys() != offer.sizes.keys():
             raise Conflict("storage.cfg has changed meanwhile", "run the command again")
         address = await channels.own_address(host, await tree.require_node(host.cluster), offer.route.network)
@@ -208,12 +210,10 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
         await asyncio.to_thread(copies.discard_new, guest.vmid, local.values(), storages)
         old = copies.get(guest.vmid)
         base = old.generation if old and old.generation in generations and old.sizes == sizes else ""
-        if base and not all(
-            [await asyncio.to_thread(host.volumes.exists, one.variant("copy")) for one in local.values()]
-        ):
+        if base and not all([await asyncio.to_thread(copies.can_merge, one) for one in local.values()]):
             base = ""
         for volume in local.values() if base else ():
-            await asyncio.to_thread(_require_room, host.volumes.scratch(volume, "delta"), generations[base])
+            await asyncio.to_thread(_require_room, host, host.volumes.scratch(volume, "delta"), generations[base])
         try:
             images = {
                 key: partial(_create_target, host, volume, offer.sizes[key], base) for key, volume in local.items()
@@ -221,7 +221,7 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
             generation, taken = await _receive(host, activity, offer, images, {"address": address, "generation": base})
             await _require_owner(host, offer)
             for volume in local.values() if base else ():
-                await asyncio.to_thread(sync_path, host.volumes.scratch(volume, "delta"))
+                await asyncio.to_thread(host.volumes.sync, host.volumes.scratch(volume, "delta"))
             copy = Copy(generation, taken, machine.smbios.get("uuid", ""), sizes, "merge" if base else "replace")
             await asyncio.to_thread(copies.install, guest.vmid, copy, storages)
         finally:
@@ -231,11 +231,9 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
 
 def _create_target(host: Host, volume: Volume, size: int, base: str) -> Image:
     """Create the volume for a whole disk, or the image for the changes since `base`."""
-    if not base:
-        host.volumes.create(volume.variant("new"), size)
-        return host.volumes.open(volume.variant("new"), direct=False)
-    create_image(host.volumes.scratch(volume, "delta"), "qcow2", size)
-    return open_image(host.volumes.scratch(volume, "delta"), "qcow2", direct=False)
+    target = host.volumes.scratch(volume, "delta") if base else volume.variant("new")
+    host.volumes.create(target, size)
+    return host.volumes.open(target, direct=False)
 
 
 async def _receive(
@@ -247,7 +245,7 @@ async def _receive(
     instance = await host.launcher.launch_disks(activity.vmid, images)
     try:
         await channels.install_key(instance, offer.key, "server")
-        await source.send("ready", disks=await export_disks(instance, images, ready["address"]), **ready)
+        await source.send("ready", disks=await export_disks(instance, images, ready["address"], offer), **ready)
         complete = await activity.wait_for(source, "complete")
         return str(complete["generation"]), int(time.time() - complete["age"])
     finally:

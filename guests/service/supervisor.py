@@ -26,7 +26,8 @@ from guests.config.jobs import Job
 from guests.config.protection import FOLDER, Protection
 from guests.fencing.guard import boot_time
 from guests.fencing.timing import MARGIN
-from guests.service import arrival, boot_list, console, recovery, takeover
+from guests.qemu.output import trim_file
+from guests.service import arrival, boot_list, recovery, refusals, takeover
 from guests.service.activity import Aborted, Rank
 from guests.service.guarding import start_guard
 from guests.service.host import Host, as_client_error
@@ -88,6 +89,7 @@ class Supervisor:
         host = self._host
         async with asyncio.TaskGroup() as group:
             group.create_task(_forever(self._follow_verdicts))
+            group.create_task(refusals.follow(host))
             for path in ("nodes", FOLDER, held_guests.FOLDER, jobs.PATH):
                 group.create_task(_forever(partial(self._follow_files, path)))
             while True:
@@ -122,8 +124,8 @@ class Supervisor:
         host, cluster = self._host, self._host.cluster
         self._collect_ended()
         for vmid in host.instances:
-            console.trim(host.places.console(vmid))
-            console.trim(host.places.log(vmid))
+            trim_file(host.places.console(vmid))
+            trim_file(host.places.log(vmid))
         if await self._stands_back():
             return
         await host.publish()

@@ -23,7 +23,8 @@ class ServedNode:
     def __init__(self, path: str, **options: Any) -> None:
         self.path = path
         self.backend = FakeBackend()
-        self.server = ControlServer(self.backend, OPERATIONS, path, SilentLog(), **options)
+        self.backend.record._authority = options.get("authority") or self.backend.record._authority
+        self.server = ControlServer(self.backend, OPERATIONS, path, SilentLog(), record=self.backend.record, **options)
         self._loop = uvloop.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
 

@@ -9,12 +9,15 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from cfs.errors import Conflict, Exists, NoSuchEntry
+from cfs.errors import Conflict, Denied, Exists, NoSuchEntry
 from clusterd.control.errors import describe
 from clusterd.control.log_kinds import kind_of
 from clusterd.control.requests import JoiningHost
+from clusterd.control.server.credentials import Authority, Peer
+from clusterd.handlers.record import Record
 from tests.clusterd.fake_files import FakeFiles
 from tests.clusterd.fake_network import FakeNetwork
+from transport.core import SilentLog
 from transport.errors import BadArgument, NoQuorum, OutcomeUnknown
 from transport.groups import Reason
 
@@ -34,6 +37,7 @@ class FakeClient:
     """A connected client that reads what it is sent while `writable` is true."""
 
     pid = 7
+    caller = Peer(7, 0, 0)
     connected = True
     has_unstarted_requests = False
     max_queue = 256
@@ -63,16 +67,23 @@ class FakeClient:
 class FakeAdmission:
     """Admits every host."""
 
-    async def check(self, address: str, secret: str, host: JoiningHost) -> Any:
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> Any:
         nodes = [{"id": 1, "name": "n1", "online": True, "addresses": {"0": "127.77.0.1"}}]
         told = {"cluster": "fake", "nodeid": 4, "ip_version": "ipv4-6", "links": {"0": 5405}, "nodes": nodes}
         return {**told, "problems": [{"message": "it is late", "forced": True}], "warnings": []}
 
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes) -> Any:
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Any:
         return {"probes": []}
 
     async def admit(
-        self, address: str, secret: str, host: JoiningHost, ticket: str, by: str = "", force: bool = False
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
     ) -> Any:
         return {"nodeid": 4, "config": CONFIG, "authkey": "eA=="}
 
@@ -83,11 +94,16 @@ class FakeAdmission:
 class FakeLogin:
     """Logs in everybody."""
 
-    async def log_in(self, address: str, user: str, secret: str) -> Any:
-        return {"ticket": f"{user}:0:signed", "user": user, "role": "admin", "expires": 7200.0}
+    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> Any:
+        return {"ticket": f"{user}:0:signed", "user": user, "role": "admin", "expires": 7200.0, "totp": False}
+
+    async def change_totp(self, asked: Any) -> Any:
+        if asked.secret == "wrong":
+            raise Denied("wrong password")
+        return {**self.renew("admin:1:signed"), "totp": bool(asked.key)}
 
     def renew(self, ticket: str) -> Any:
-        return {"ticket": ticket, "user": "admin", "role": "admin", "expires": 7200.0}
+        return {"ticket": ticket, "user": "admin", "role": "admin", "expires": 7200.0, "totp": False}
 
     def __init__(self) -> None:
         self.ended: list[str] = []
@@ -130,6 +146,7 @@ class FakeBackend(FakeFiles):
         self.cuts: list[dict[str, int]] = []
         self.values: dict[str, bytes] = {}
         self.entries: list[dict[str, Any]] = []
+        self.record = Record(self.write_log, SilentLog(), Authority(), lambda _: False, lambda: 0.0, lambda *_: None)
         self.log_watchers: list[Callable[[Any], None]] = []
         self.debug = self.terminal = False
         self.lost: list[int] = []

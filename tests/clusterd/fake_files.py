@@ -35,7 +35,7 @@ class FakePast:
         rows = [
             {"path": name, **{key: entry[key] for key in ("type", "revision", "mtime", "data")}}
             for name, entry in sorted(there.items())
-            if f"{name}/".startswith(f"{path}/")
+            if not path or f"{name}/".startswith(f"{path}/")
         ]
         if not rows:
             raise NoSuchEntry(f"{path}: did not exist")

@@ -16,7 +16,7 @@ from typing import Any
 from guests.__main__ import main
 from guests.fencing import timing
 from guests.qemu.launcher import Launcher
-from guests.service import activity, arrival, cold_start, departure, memory_transfer, supervisor
+from guests.service import activity, arrival, channels, cold_start, departure, memory_transfer, supervisor
 from guests.service.copies import Copies
 from guests.service.disk_transfer import Sender
 
@@ -66,12 +66,18 @@ def hold_finish() -> None:
     Copies.finish = held
 
 
+def hold_back_ports() -> None:
+    ports_of = channels.ports_of
+    channels.ports_of = lambda reserved: [] if (NODE / "hold-ports").exists() else ports_of(reserved)
+
+
 if __name__ == "__main__":
     hold(Sender, "attach", before="attach")
     hold(Sender, "mirror", after="mirrored")
     hold(departure._Departure, "_release_memory", before="switch")
     hold(arrival, "commit", before="commit", after="committed")
     hold_finish()
+    hold_back_ports()
     keep_consoles()
     timing.MARGIN, supervisor.TURN, supervisor.WITHOUT_FILE = 1.5, 1.0, 1.5
     activity._PROGRESS_INTERVAL = 0.1

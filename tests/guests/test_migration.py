@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -121,22 +124,39 @@ def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
     wait_until(lambda: site.volumes(vmid, 2) == [], "no leftovers")
 
 
-def test_a_wrong_key_and_a_stranger_are_refused(site: Site, tmp_path: Path) -> None:
-    """Neither disturbs the migration."""
-    vmid, address = site.start_guest(), f"127.{site.cluster.lab.base}.0.2"
+@needs_root
+def test_strangers_and_other_programs_on_the_source_get_no_answer(site: Site) -> None:
+    """They stay silent on both ports throughout the migration."""
+    vmid, base = site.start_guest(), site.cluster.lab.base
+    with ExitStack() as opened:
+        strangers = [opened.enter_context(socket.socket()) for _ in range(4)]
+        with site.holding(1, "attach") as reached:
+            moving = site.begin("migrate", vmid, "n2", "--online")
+            reached()
+            for stranger, (node, port) in zip(strangers, itertools.product((1, 3), (60000, 60001)), strict=True):
+                stranger.bind((f"127.{base}.0.{node}", 0))
+                stranger.setblocking(False)
+                stranger.connect_ex((f"127.{base}.0.2", port))
+            for refused in select.select([], strangers, [], 0.1)[1]:  # the port for memory may be closed already
+                assert refused.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        moving.succeeds()
+    site.check_runs_only_on(vmid, 2)
+
+
+def test_a_wrong_key_is_refused_if_the_source_names_no_ports(site: Site, tmp_path: Path) -> None:
+    """That is how version 0.3.0 makes its offer. The migration is not disturbed."""
+    vmid, network = site.start_guest(), f"127.{site.cluster.lab.base}.0"
     (tmp_path / "keys.psk").write_text(f"guest:{'00' * 32}\n")
-    with site.holding(1, "attach") as reached:
+    key = ["--object", f"tls-creds-psk,id=k,dir={tmp_path},username=guest,endpoint=client"]
+    with site.holding(1, "ports"), site.holding(1, "attach") as reached:
         moving = site.begin("migrate", vmid, "n2", "--online", "--type", "insecure")
         reached()
-        export = f"driver=nbd,host={address},port=60000,export=ide0"
-        key = ["--object", f"tls-creds-psk,id=k,dir={tmp_path},username=guest,endpoint=client"]
+        export = "driver=nbd,server.type=fd,server.str=0,export=ide0"
         for words, reason in (([export], "TLS"), ([f"{export},tls-creds=k", *key], "handshake failed")):
-            done = subprocess.run(
-                ["qemu-img", "info", "--image-opts", *words], capture_output=True, text=True, check=False
-            )
+            with socket.create_connection((f"{network}.2", 60000), source_address=(f"{network}.1", 0)) as connection:
+                command = ["qemu-img", "info", "--image-opts", *words]
+                done = subprocess.run(command, stdin=connection, capture_output=True, text=True, check=False)
             assert done.returncode and reason in done.stderr
-        with pytest.raises(ConnectionError), socket.create_connection((address, 60001)) as stranger:
-            stranger.recv(1)
     moving.succeeds()
     site.check_runs_only_on(vmid, 2)
 

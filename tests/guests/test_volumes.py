@@ -50,7 +50,8 @@ def test_a_symbolic_link_is_not_followed(volumes: Volumes) -> None:
 def test_a_merge_waits_for_a_storage_that_is_late(places: Places, volumes: Volumes, tmp_path: Path) -> None:
     """Otherwise, the copy would count as merged, and all later changes would go onto the old blocks."""
     volumes.create(DISK.variant("copy"), 1 << 20)
-    module.create_image(delta := volumes.scratch(DISK, "delta"), "qcow2", 1 << 20)
+    volumes.create(volumes.scratch(DISK, "delta"), 1 << 20)
+    delta = volumes.path(volumes.scratch(DISK, "delta"))
     subprocess.run(["qemu-io", "-c", "write -q -P 7 0 64k", delta], check=True)
     delta.parent.rename(tmp_path / "away")
     with pytest.raises(Unavailable):

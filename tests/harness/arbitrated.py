@@ -20,7 +20,7 @@ def create_cluster(name: str, hosts: Sequence[NamespaceHost]) -> None:
     first.ctl("create", name)
     for host in others:
         token = first.ctl("join-token", "--ttl", "1h").stdout.split()[0]
-        host.ctl("add", first.address(), "--token", token)
+        host.ctl("add", first.address(), "--token-file", "-", stdin=token)
 
 
 def set_up_arbiter(host: NamespaceHost, arbiter: NamespaceHost) -> None:

@@ -24,13 +24,18 @@ from tests.harness.waiting import wait_until
 
 
 @contextmanager
-def compat_hosts(place: Path, count: int, name: str = "prod") -> Iterator[list[NamespaceHost]]:
+def compat_hosts(
+    place: Path, count: int, name: str = "prod", beside_proxmox: bool = False
+) -> Iterator[list[NamespaceHost]]:
     """Yield the hosts of a running cluster. They are called n1, n2, ...
 
     place: an empty directory.
     name:  the name of the cluster.
+    beside_proxmox: whether pveproxy seems to be installed on the last host, so that its group may read files there.
     """
     with hosts(place, [f"n{number}" for number in range(1, count + 1)]) as made:
+        if beside_proxmox:
+            made[-1].run("touch", "/usr/local/sbin/pveproxy")
         create_cluster(name, made)
         for host in made:
             start_listeners(host)

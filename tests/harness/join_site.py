@@ -77,7 +77,10 @@ class JoinSite:
 
     def start_join(self, host: NamespaceHost, cut: int | str = 0) -> subprocess.Popen[str]:
         """Start `clusterctl add` on a host, as `start_command` does."""
-        return self.start_command(host, cut, "add", self.member.address(), "--token", self.token)
+        file = self.count.with_name(f"token-{self.token[:8]}")
+        if not file.exists():  # another host may be reading it
+            file.write_text(self.token)
+        return self.start_command(host, cut, "add", self.member.address(), "--token-file", str(file))
 
     def start_command(self, host: NamespaceHost, cut: int | str, *words: str) -> subprocess.Popen[str]:
         """Start clusterctl on a host.

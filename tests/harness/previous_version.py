@@ -12,6 +12,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +59,7 @@ class OtherVersion:
         if done.returncode:
             raise LookupError(done.stderr.decode(errors="replace").strip())
         subprocess.run(["tar", "-x", "-C", str(directory)], input=done.stdout, check=True)
+        _keep_entry_points(directory)
         return cls(directory, MARK)
 
     @classmethod
@@ -107,6 +109,14 @@ class OtherVersion:
     def _lab(self, name: str, *words: str) -> None:
         status, _, stderr = self.clusterctl("--lab", name, "lab", *words)
         assert status == 0, stderr
+
+
+def _keep_entry_points(directory: Path) -> None:
+    """Let other sources find the entry points that they declare, instead of those of this interpreter's project."""
+    groups = tomllib.loads((directory / "pyproject.toml").read_text())["project"]["entry-points"]
+    declared = {(group, name): reference for group, entries in groups.items() for name, reference in entries.items()}
+    with (directory / "clusterd" / "host" / "extensions.py").open("a") as file:
+        file.write(f"\n\ndef _read_all():\n    return {declared!r}\n")
 
 
 def replace_line(file: Path, start: str, value: str) -> None:

@@ -245,8 +245,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "the-group-is-not-asked-for",
         "clusterd/control/server/credentials.py",
-        "        return self.group is not None and (peer.gid == self.group or self.group in peer.groups)\n",
-        "        return self.group is None or peer.gid == self.group or self.group in peer.groups\n",
+        "            if gid == peer.gid or gid in peer.groups:\n",
+        "            if gid in (None, peer.gid) or gid in peer.groups:\n",
         "X3",
         "Without a configured group, every local user may change things.",
         harness="test:clusterd/control/server/test_credentials.py",

@@ -31,6 +31,7 @@ def start_cluster(one: Machine, two: Machine) -> None:
     one.run("vgcreate -q san /dev/vdb")
     pool = "truncate -s 200M /own && vgcreate -q own $(losetup -f --show /own) && lvcreate -q -L 100M -T own/pool"
     run_on_both(one, two, pool)
+    run_on_both(one, two, "clusterctl storage allow lvm:san && clusterctl storage allow lvm:own")
     wait_for(one, f"printf '{STORAGES}' | clusterctl fs put storage.cfg")
 
 

@@ -6,6 +6,7 @@ import os
 import re
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,11 +24,12 @@ KEYS = os.path.join(os.path.dirname(CONFIG_FILE), "backup-keys")
 
 
 _INSTEAD = "clusterctl backup BACKUP --passphrase-file"
+_UNSIGNED = "not signed, because the certificate authority is missing or must be replaced; run `clusterctl updatecerts`"
 
 
 def backup(context: CommandContext) -> int:
     from clusterd.host import disk_probe
-    from clusterd.setup.backup import archive, encryption, saving
+    from clusterd.setup.backup import archive, encryption, restored_tree, saving, signing
 
     target = Path(context["FILE"])
     if context["FILE"] != "-":  # even looking at the target may hang, so both of its meanings are tried
@@ -44,19 +46,25 @@ def backup(context: CommandContext) -> int:
         keys = _public_keys(context)
         passphrase = "" if keys else _passphrase(context)
         warnings = _find_missing_writes(client)
-        content = archive.read_cluster(client, time.time())
+        content = restored_tree.without_keys(archive.read_cluster(client, time.time()))
+        signing_key = signing.read_key(client)
+    content = replace(content, signer=signing.fingerprint(signing_key))
+    signed = f"signed by {content.signer}" if signing_key else _UNSIGNED
     for warning in warnings:
         print_error(warning)
     if context["FILE"] == "-":
-        context.write(encryption.encrypt(archive.pack(content), keys, passphrase))
+        context.write(encryption.encrypt(archive.pack(content, signing_key), keys, passphrase))
+        if keys:
+            print_error(signed)
         return 0
+    prefix = content.cluster.replace("/", "_")  # the daemon's user must not choose where root writes
     if folder is not None:
         stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(content.time))
-        target = folder / f"{content.cluster}-{stamp}.age"
+        target = folder / f"{prefix}-{stamp}.age"
     _check_new(target, None)
-    size = saving.save_backup(target, content, keys, passphrase)
+    size = saving.save_backup(target, content, keys, passphrase, signing_key)
     keep = 0 if warnings else context["keep"]  # a backup that may lack changes displaces no other one
-    removed = _delete_old(target, content.cluster, keep) if keep else []
+    removed = _delete_old(target, prefix, keep) if keep else []
     answer: dict[str, Any] = {
         "file": str(target),
         "cluster": content.cluster,
@@ -66,10 +74,12 @@ def backup(context: CommandContext) -> int:
         "keys": len(keys),
         "removed": removed,
         "warnings": warnings,
+        "signer": content.signer or None,
     }
     lock = f"for {len(keys)} public key{'s' * (len(keys) != 1)}" if keys else "with the passphrase"
     text = f"cluster {content.cluster} at revision {content.revision}, {size} bytes, encrypted {lock}, checked"
-    context.print_answer(answer, lambda: f"{printable(str(target))}: {text}")
+    note = "; note this fingerprint for a restore on a new host" if signing_key else ""
+    context.print_answer(answer, lambda: printable(f"{target}: {text}") + (f"\n{signed}{note}" if keys else ""))
     return 0
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from clusterd.cli.context import CommandContext
 from clusterd.cli.steps import Steps
 from clusterd.client import Conflict
+from clusterd.control.codes import DEFAULT_SOCKET
 
 if TYPE_CHECKING:
     from clusterd.setup.processes.install import InstallTarget
@@ -15,13 +16,15 @@ if TYPE_CHECKING:
 
 def install(context: CommandContext) -> int:
     from clusterd.cli import complete, manual_pages
-    from clusterd.setup import create
+    from clusterd.setup import create, storages
     from clusterd.setup.processes import install, service
     from clusterd.state.node_paths import node_paths
 
     target, steps = _target(context), Steps(context)
     before = install.list_installed(target)
     install.install(target, manual_pages.write_pages, complete.SCRIPTS, steps, bool(context["compat"]))
+    if not target.staging:
+        storages.allow_configured(node_paths(None, None, DEFAULT_SOCKET), steps, steps.warn, only_first=True)
     changed = _differences(before, install.list_installed(target))
     lines = ["", "Next:  clusterctl create NAME    create a cluster with this host as its first node"]
     lines += ["       clusterctl add ADDR       or add this host to an existing cluster"]
@@ -55,7 +58,7 @@ def uninstall(context: CommandContext) -> int:
         steps("stopped all services")
     install.uninstall(target, steps)
     changed = _differences(before, install.list_installed(target))
-    left = "Not removed: /etc/clusterd, /var/lib/clusterd, clusterd's users, and the program in"
+    left = "Not removed: /etc/clusterd*, /var/lib/clusterd, clusterd's users, and the program in"
     text = f"{left}\n{target.programs.parent}"
     if not changed:
         text = "clusterd was already uninstalled; nothing was changed."

@@ -10,13 +10,14 @@ from clusterd.cli.active_config import load_active_config
 from clusterd.cli.cluster.membership import check_not_removed, describe_member
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext
-from clusterd.cli.output import printable, styled
+from clusterd.cli.output import printable, styled, write_stderr
 from clusterd.cli.steps import (
     Steps,
     check_may_change,
     confirm,
     is_interactive,
     prompt_secret,
+    read_code,
     read_secret,
 )
 from clusterd.client import Conflict, Denied, Failed, NoQuorum, NotFound, UsageError
@@ -66,7 +67,7 @@ def _check_may_invite(client: Client) -> None:
 def _instructions(text: str, as_qr: bool, address: str, fingerprint: str) -> str:
     lines = [text, ""]
     if as_qr:
-        lines += [_qr(text), ""]
+        lines += [format_qr(text), ""]
     lines += ["On the new host, run `clusterctl add` with this string. The command asks for the"]
     lines += ["cluster's password or a one-time token, which `clusterctl join-token` creates."]
     lines += ["", f"Address:      {address}"]
@@ -75,7 +76,7 @@ def _instructions(text: str, as_qr: bool, address: str, fingerprint: str) -> str
     return "\n".join(lines)
 
 
-def _qr(text: str) -> str:
+def format_qr(text: str) -> str:
     """Return a QR code for the terminal, with two rows of QR modules per text line."""
     import io
 
@@ -124,7 +125,6 @@ def token(context: CommandContext) -> int:
         who, _ = audit.current_user()
         client.mkdir(tokens.FOLDER, parents=True)
         client.put(tokens.token_path(made), tokens.token_file(expires, who))
-        audit.log(client, "a join token was created")
     address = next(node["addresses"][0] for node in status["nodes"] if node["local"])
     answer = {"token": made, "expires": expires, "address": address}
     until = time.strftime("%H:%M" if ttl < 43200 else "%Y-%m-%d %H:%M", time.localtime(expires))
@@ -134,7 +134,7 @@ def token(context: CommandContext) -> int:
 
 
 def add(context: CommandContext) -> int:
-    from clusterd.setup import create, join, names
+    from clusterd.setup import create, join, names, storages
     from clusterd.setup import join_info as invitation
     from clusterd.setup.guests import check_no_pmxcfs_guests, find_guests, join_first
     from clusterd.setup.https_client import HttpsClient, find_port
@@ -151,6 +151,7 @@ def add(context: CommandContext) -> int:
         return _already_member(context, present, invited.address)
     create.check_no_corosync_cluster(where)
     secret = _secret(context, invited.address, invited.port)  # before taking the lock, because users may take a while
+    code = "" if context["code-file"] is None else read_code(context["code-file"])
     if not context["dry-run"]:
         swap = resume.lock_host_files(where)
         if (present := create.cluster_config(where)) is not None:
@@ -161,11 +162,19 @@ def add(context: CommandContext) -> int:
     remote = HttpsClient(invited.address, port, _trust(context, invited.address, invited.fingerprint, secret))
     steps = Steps(context)
     links, votes = names.given_links(dict(context.values)), 1 if context["votes"] is None else context["votes"]
-    request = join.JoinRequest(name, links, secret, context["nodeid"], votes, bool(context["force"]))
+    request = join.JoinRequest(name, links, secret, context["nodeid"], votes, bool(context["force"]), code)
     joining = join.JoinAttempt(where, swap, remote, request, steps)
     cluster = joining.contact_member()
     steps(f"{invited.address} is a member of cluster {cluster} and has the expected certificate")
-    plan = joining.check(guests)
+    try:
+        plan = joining.check(guests)
+    except Denied as error:
+        if error.details.get("reason") != "code_required":
+            raise
+        if not is_interactive():
+            raise Denied(error.message, "without a terminal, pass the code with --code-file") from None
+        request.code = read_code(None, "Code from the authenticator app of `admin`")
+        plan = joining.check(guests)
     for warning in plan.warnings:
         steps.warn(warning)
     if plan.problems:
@@ -179,6 +188,7 @@ def add(context: CommandContext) -> int:
         steps.warn(obstacle)
     if not context["dry-run"]:
         started = joining.run(plan, guests)
+        storages.allow_configured(where, steps, steps.warn)
         service.wait_for_companions(where)
     answer = {
         "cluster": plan.cluster,
@@ -244,9 +254,7 @@ def _secret(context: CommandContext, address: str, port: int) -> str:
     from clusterd.setup.https_client import check_reachable
 
     if context["token-file"] is not None:
-        return _parse_token("--token-file", read_secret(context["token-file"]))
-    if context["token"] is not None:
-        return _parse_token("--token", context["token"])
+        return _parse_token(read_secret(context["token-file"]))
     if context["password-file"] is not None:
         return read_secret(context["password-file"])
     if is_interactive():
@@ -259,12 +267,12 @@ def _secret(context: CommandContext, address: str, port: int) -> str:
     return plain if tokens.is_token(plain) else secret
 
 
-def _parse_token(option: str, text: str) -> str:
+def _parse_token(text: str) -> str:
     from clusterd.admission import tokens
 
     token = text.strip().upper()
     if not tokens.is_token(token):
-        raise UsageError(f"{option}: invalid or incomplete token", _COPY_TOKEN)
+        raise UsageError("--token-file: invalid or incomplete token", _COPY_TOKEN)
     return token
 
 
@@ -299,13 +307,15 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
 
 
 def certificates(context: CommandContext) -> int:
-    from clusterd.setup import audit, certificate_renewal, create, quorum_device, ssh_keys
+    from clusterd.setup import authority_clients, certificate_renewal, create, quorum_device, ssh_keys
 
     dry_run, warnings = bool(context["dry-run"]), list[str]()
     if context["ssh"]:
         _check_own_host(context)
     with context.client() as client:
         check_may_change(client)
+        if context["new-authority"]:
+            warnings += authority_clients.find_affected(client)
         if not dry_run:
             create.make_node_directories(client, client.status()["node"]["name"])
         made = certificate_renewal.renew_certificates(
@@ -318,18 +328,23 @@ def certificates(context: CommandContext) -> int:
         if context["ssh"]:
             from clusterd.setup import ssh_host
 
-            made = [*made, *ssh_host.share(client, dry_run)]
-            warnings = list(ssh_host.find_problems())
-        if made and not dry_run:
-            audit.log(client, f"created {'; '.join(made)}")
+            made = [*made, *ssh_host.share(client, lambda keys: _confirm_keys(context, keys), dry_run)]
+            warnings += [*ssh_host.find_skipped(client), *ssh_host.find_problems()]
     lines = [f"{'would create' if dry_run else 'created'} {one}" for one in made]
     lines = lines or ["all certificates are already valid"]
     lines += [f"{styled('!!', '33')}  {printable(warning)}" for warning in warnings]
     answer = {"made": made, "changed": made, "dry_run": dry_run}
-    if context["ssh"]:
+    if context["ssh"] or context["new-authority"]:
         answer["warnings"] = warnings
     context.print_answer(answer, lambda: "\n".join(lines))
     return 0
+
+
+def _confirm_keys(context: CommandContext, keys: list[str]) -> None:
+    """Show the SSH keys that this host is about to trust, and ask."""
+    write_stderr("\n".join(["New SSH keys in the cluster's files:", *(f"  {key}" for key in keys)]))
+    question = "Each login key becomes root on this host. Do they match `ssh-keygen -lf` on their hosts? (yes/no)"
+    confirm(question, bool(context["yes"] or context["dry-run"]))
 
 
 def _check_own_host(context: CommandContext) -> None:
@@ -343,7 +358,7 @@ def _check_own_host(context: CommandContext) -> None:
 
 def change_password(context: CommandContext) -> int:
     from clusterd.admission import password
-    from clusterd.setup import audit, create
+    from clusterd.setup import create
 
     with context.client() as client:
         check_may_change(client)
@@ -357,7 +372,6 @@ def change_password(context: CommandContext) -> int:
         with context.client() as client, contextlib.suppress(NotFound):
             client.remove(password.PATH)
             removed = True
-            audit.log(client, "the password for adding nodes was removed")
         done = "password removed" if removed else "the password is already removed"
         changes = [done] if removed else []
         context.print_answer(
@@ -371,8 +385,7 @@ def change_password(context: CommandContext) -> int:
     if not secret:
         raise UsageError("the password is empty", "to remove the current password, use --remove")
     with context.client() as client:
-        if changed := create.set_password(client, secret):
-            audit.log(client, "the password for adding nodes was changed")
+        changed = create.set_password(client, secret)
     done = "password set" if changed else "the password is already set; nothing was changed"
     context.print_answer({"password": True, "changed": [done] if changed else []}, lambda: done)
     return 0

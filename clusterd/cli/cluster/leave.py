@@ -11,16 +11,21 @@ from clusterd.client import Client, Conflict, Failed, NoDaemon, NoQuorum, NotFou
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
+    from clusterd.setup.exposure import Exposure
     from clusterd.setup.leave import Leftovers
     from clusterd.state.node_paths import NodePaths
 
 
 def delnode(context: CommandContext) -> int:
+    from clusterd.setup import authority_clients
     from clusterd.setup import leave as leaving
+    from clusterd.setup.exposure import find_exposures
 
     steps = Steps(context)
 
     def confirmed(node: Node) -> bool:
+        for sentence in authority_clients.find_affected(client, node["name"]):
+            steps.warn(sentence)
         if context["dry-run"]:
             return False
         confirm(f"Remove {node['name']} (id {node['id']}) from the cluster? (yes/no)", context["yes"])
@@ -35,6 +40,7 @@ def delnode(context: CommandContext) -> int:
             )
         except NotFound:
             return _already_removed(context, client)
+        review = find_exposures(client, node["name"])  # afterwards, when the node can no longer add anything
     name, files = node["name"], f"nodes/{node['name']}"
     answer = {
         "node": {"id": node["id"], "name": name},
@@ -45,12 +51,27 @@ def delnode(context: CommandContext) -> int:
         "job_names": {path: list(names) for path, names in left.jobs.items()},
         "files": files,
         "left": list(left.files),
+        "review": [one._asdict() for one in review],
         "changed": [f"{name} was removed from the cluster"],
         "steps": steps.done,
+        "warnings": steps.warnings,
     }
     would = f"{name} (id {node['id']}) would be removed"
-    context.print_answer(answer, lambda: would if context["dry-run"] else _next_steps(name, left, files))
+    text = would if context["dry-run"] else _next_steps(name, left, files)
+    context.print_answer(answer, lambda: f"{text}\n\n{_describe_review(name, review)}")
     return 0
+
+
+def _describe_review(name: str, review: list[Exposure]) -> str:
+    """Return a line for each thing to review, with its command."""
+    from clusterd.setup.guests import join_first
+
+    lines = [f"{name} could read and change everything. If it may be in the wrong hands, review or replace:"]
+    width = max(len(one.command) for one in review)
+    for one in review:
+        names = f": {join_first([each[:64] for each in one.names])}" if one.names else ""
+        lines.append(f"  {one.command:{width}}  # {one.what}{names}")
+    return "\n".join(map(printable, lines))
 
 
 def _already_removed(context: CommandContext, client: Client) -> int:
@@ -72,8 +93,10 @@ def _already_removed(context: CommandContext, client: Client) -> int:
         "job_names": {},
         "files": None,
         "left": [],
+        "review": [],
         "changed": [],
         "steps": [],
+        "warnings": [],
     }
     names = ", ".join(node["name"] for node in status["nodes"])
     text = f"{wanted} is not in cluster {status['cluster']['name']}: already removed, or never added"
@@ -98,6 +121,7 @@ def _next_steps(name: str, left: Leftovers, files: str) -> str:
 
 def leave(context: CommandContext) -> int:
     from clusterd.host import disk_probe
+    from clusterd.setup import authority_clients
     from clusterd.setup import leave as leaving
     from clusterd.setup.undo import resume
     from clusterd.state.node_paths import node_paths
@@ -112,11 +136,15 @@ def leave(context: CommandContext) -> int:
         return _already_standalone(context, where)
     begun = leaving.LeaveProgress.load(where, found)
     name, cluster = found.name_of(found.me), begun.cluster if begun else found.cluster_name
+    steps = Steps(context)
     if not (begun and begun.agreed):
         alone = bool(context["alone"]) or begun is not None
         try:
             with context.client() as client:
                 _check_may_leave(client, name, bool(context["force"]), alone)
+                if not alone and len(found.transport.nodes) > 1 and client.quorum()["quorate"]:
+                    for sentence in authority_clients.find_affected(client, name):
+                        steps.warn(sentence)
         except NoDaemon as error:
             if not alone:
                 start = "clusterctl stop && clusterctl start" if error.reason == "silent" else "clusterctl start"
@@ -125,14 +153,20 @@ def leave(context: CommandContext) -> int:
                 raise NoDaemon(text, hint) from error
     if context["dry-run"]:
         would = f"{name} would leave cluster {cluster}"
-        context.print_answer({"cluster": cluster, "dry_run": True, "changed": [would]}, lambda: would)
+        answer = {"cluster": cluster, "dry_run": True, "changed": [would], "warnings": steps.warnings}
+        context.print_answer(answer, lambda: would)
         return 0
     confirm(f"Remove {name} from cluster {cluster}? (yes/no)", context["yes"])
-    steps = Steps(context)
     leaving.leave_cluster(where, bool(context["alone"]), steps)
     others = [node.name for node in found.transport.nodes.values() if node.id != found.me]
     context.print_answer(
-        {"cluster": cluster, "dry_run": False, "changed": [f"{name} left cluster {cluster}"], "steps": steps.done},
+        {
+            "cluster": cluster,
+            "dry_run": False,
+            "changed": [f"{name} left cluster {cluster}"],
+            "steps": steps.done,
+            "warnings": steps.warnings,
+        },
         lambda: _standalone_steps(name, others, bool(context["alone"])),
     )
     return 0
@@ -148,7 +182,13 @@ def _already_standalone(context: CommandContext, where: NodePaths) -> int:
         text = f"{where.config} does not exist, but a daemon is running"
         raise Conflict(text, "specify the daemon's files with --config and --state")
     cluster = None if standalone is None else standalone.cluster_name
-    answer: dict[str, Any] = {"cluster": cluster, "dry_run": bool(context["dry-run"]), "changed": [], "steps": []}
+    answer: dict[str, Any] = {
+        "cluster": cluster,
+        "dry_run": bool(context["dry-run"]),
+        "changed": [],
+        "steps": [],
+        "warnings": [],
+    }
     context.print_answer(answer, lambda: "this host is already standalone; nothing was changed")
     return 0
 

@@ -33,6 +33,7 @@ def run(context: CommandContext) -> int:
 
 
 def _run(context: CommandContext) -> int:
+    from clusterd.setup import storages
     from clusterd.setup.migration import drive, progress
     from clusterd.setup.migration.findings import Findings
     from clusterd.setup.undo import resume
@@ -74,6 +75,8 @@ def _run(context: CommandContext) -> int:
         if changeover.begun:
             steps.warn(progress.describe_incomplete(target))
         raise
+    if target == drive.CLUSTERD and steps.done:
+        storages.allow_configured(place, steps, steps.warn)
     answer |= {"changed": steps.done, "warnings": steps.warnings, "steps": steps.done}
     context.print_answer(answer, lambda: _closing_note(target, cluster, bool(steps.done)))
     return 0

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def setup(context: CommandContext) -> int:
-    from clusterd.setup import audit, quorum_device
+    from clusterd.setup import quorum_device
 
     steps = Steps(context)
     arbiter = quorum_device.Arbiter(context["ADDR"], context["port"], context["algorithm"], context["tie-breaker"])
@@ -55,7 +55,6 @@ def setup(context: CommandContext) -> int:
             context.print_answer(answer, lambda: f"{arbiter.host} would be set up")
             return 0
         change()
-        audit.log(client, f"the arbiter {arbiter.host} was set up")
         status = client.status()
     answer |= {"qdevice": status.get("qdevice"), "changed": steps.done, "warnings": steps.warnings}
     context.print_answer(answer, lambda: f"Done. {_outcome(status)}")
@@ -118,8 +117,6 @@ def _token(context: CommandContext, arbiter: Arbiter) -> str:
     """Return the token from an option or a prompt."""
     if context["token-file"] is not None:
         text = read_secret(context["token-file"])
-    elif context["token"] is not None:
-        text = read_secret("-") if context["token"] == "-" else context["token"]
     else:
         text = prompt_secret(
             f"Token from `clusterd-qnetd invite` on {arbiter.host} (for corosync-qnetd, see --corosync)",
@@ -148,7 +145,7 @@ def status(context: CommandContext) -> int:
 
 
 def remove(context: CommandContext) -> int:
-    from clusterd.setup import audit, quorum_device
+    from clusterd.setup import quorum_device
 
     steps = Steps(context)
     with context.client() as client:
@@ -163,7 +160,6 @@ def remove(context: CommandContext) -> int:
         if not context["dry-run"]:
             confirm(f"Remove the arbiter {printable(device['host'])}? (yes/no)", bool(context["yes"]))
             quorum_device.remove(client, steps)
-            audit.log(client, f"the arbiter {device['host']} was removed")
     done = not context["dry-run"]
     text = f"Done. {printable(device['host'])} no longer votes for this cluster."
     context.print_answer(

@@ -7,7 +7,6 @@ the revision or the members have changed in the meantime.
 
 from __future__ import annotations
 
-import os
 import sys
 import textwrap
 import time
@@ -64,7 +63,7 @@ def recover(context: CommandContext) -> int:
             text = f"the files are at revision {seen['revision']}, not {revision}"
             hint = "nothing was changed; check again with --dry-run"
             raise Conflict(text, hint, seen["node_id"], current_revision=seen["revision"])
-        answer = client.recover(seen, _operator())
+        answer = client.recover(seen)
     context.print_answer(answer, lambda: "\n".join(_result(answer)))
     return 1 if answer["remaining"] else 0
 
@@ -73,17 +72,6 @@ def _confirmed(cluster: str) -> bool:
     sys.stderr.write(f"To confirm, type the name of the cluster ({printable(cluster)}): ")
     sys.stderr.flush()
     return sys.stdin.readline().strip() == cluster
-
-
-def _operator() -> str:
-    """Return the user running this command and the address they logged in from, for the cluster log."""
-    from clusterd.setup import audit
-
-    if audit.is_web_user():
-        return audit.describe_user()[:200]
-    sudo, address = os.environ.get("SUDO_USER"), audit.login_address()
-    name = audit.user_name() + (f" (sudo by {sudo})" if sudo else "")
-    return f"{name} from {address}"[:200] if address else name[:200]
 
 
 def _obstacle(seen: Recovery) -> str:
@@ -117,7 +105,7 @@ def _situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
     for copy in seen["copies"]:
         yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
     yield ""
-    for paragraph in filter(None, (_damage(seen), _loss(seen))):
+    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen))):
         yield from _wrapped(paragraph)
         yield ""
     if obstacle := _obstacle(seen):
@@ -207,6 +195,16 @@ def _loss(seen: Recovery) -> str:
             "that a missing node made alone, with two_node or after a manual override, are quarantined if it returns."
         )
     return "No writes are known to be lost."
+
+
+def _revival(seen: Recovery) -> str:
+    """Warn that lost writes may have withdrawn access. No online node can tell which."""
+    if not (seen["alarm"] or seen["may_be_lost"] or seen.get("loss") or _damaged_and_later(seen)):
+        return ""
+    return (
+        "If a lost write revoked a user or an API token, or changed a password, the old secret is valid again. "
+        "Afterwards, check `clusterctl user list` and `clusterctl api-token list`."
+    )
 
 
 def _plan(seen: Recovery) -> Iterator[str]:

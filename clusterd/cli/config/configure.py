@@ -37,8 +37,7 @@ def apply_change(
 ) -> dict[str, Any]:
     """Apply one change, wait until it is confirmed, and return the answer for `--json`.
 
-    done:    describes the completed change. This text is written to the cluster log as soon as the change is active,
-             so that it is logged even if the user then interrupts the command.
+    done:    describes the completed change.
     already: the message if the edit changes nothing.
     Raises UsageError if the change is invalid, Conflict if offline nodes could not reconnect after it,
     ConfigRefused with all reasons if the nodes refuse it, Failed if it was rolled back, and any other ClientError of
@@ -47,7 +46,6 @@ def apply_change(
     from clusterd.config import amend
     from clusterd.config.parser import ConfigError
     from clusterd.config.version import equal_except_version, with_version
-    from clusterd.setup import audit
     from transport.errors import BadArgument
 
     present = client.config_text()
@@ -79,7 +77,6 @@ def apply_change(
     if context["dry-run"]:
         return answer
     answer |= client.configure(text, version)
-    audit.log(client, done)
     return _await_outcome(context, client, answer, done)
 
 
@@ -200,7 +197,7 @@ def _wait_for_confirmation(context: CommandContext, client: Client, window: floa
 
     def wait() -> None:
         try:
-            with Client(client.path, name="clusterctl", credential=client.credential) as waiting:
+            with Client(client.path, name="clusterctl", credential=client.credential, origin=client.origin) as waiting:
                 ended.append(wait_for_confirmation(waiting, window))
         except ClientError as error:
             ended.append(error)
@@ -346,12 +343,9 @@ def set_key(context: CommandContext) -> int:
 
 
 def undo(context: CommandContext) -> int:
-    from clusterd.setup import audit
 
     with context.client() as client:
         answer = client.config_back(dry_run=bool(context["dry-run"]))
-        if not context["dry-run"]:
-            audit.log(client, "the last configuration change was rolled back")
     context.print_answer(
         answer, lambda: _effect(answer) if context["dry-run"] else "the last change was rolled back on all nodes"
     )

@@ -7,12 +7,9 @@ from clusterd.cli.context import CommandContext
 
 
 def rotate(context: CommandContext) -> int:
-    from clusterd.setup import audit
 
     with context.client() as client:
         answer = client.rotate_key(dry_run=bool(context["dry-run"]))
-        if not context["dry-run"]:
-            audit.log(client, "the cluster key was replaced")
     context.print_answer(answer, lambda: report(answer, bool(context["dry-run"])))
     return 0
 

@@ -11,13 +11,10 @@ if TYPE_CHECKING:
 
 
 def reload(context: CommandContext) -> int:
-    from clusterd.setup import audit
 
     with context.client() as client:
         before = client.status()["cluster"]["config_version"]
         answer = client.reload(dry_run=bool(context["dry-run"]))
-        if answer["changed"] and not context["dry-run"]:
-            audit.log(client, f"configuration version {answer['config_version']} was activated")
     unchanged = not answer["changed"] and answer["config_version"] == before
     already = f"configuration version {before} is already active; nothing was changed"
     context.print_answer(answer, lambda: already if unchanged else report(answer, bool(context["dry-run"])))

@@ -148,7 +148,6 @@ def _entries(client: Client, node: str) -> list[Entry]:
 
 def _move_files(client: Client, old: str, new: str, steps: Steps) -> None:
     """Move the node's directory, including its guests, in one change."""
-    from clusterd.setup import audit
 
     if not _exists(client, f"nodes/{old}"):
         return
@@ -158,7 +157,6 @@ def _move_files(client: Client, old: str, new: str, steps: Steps) -> None:
         # The store refuses this transaction if another entry has been added since.
         client.transaction([{"op": "rm", "path": path} for path in (*obsolete, f"nodes/{new}")])
     client.move(f"nodes/{old}", f"nodes/{new}")
-    audit.log(client, f"nodes/{old} was moved to nodes/{new}")
     steps(f"moved the files from nodes/{old} to nodes/{new}")
 
 

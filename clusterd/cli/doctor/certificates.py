@@ -33,8 +33,10 @@ def certificates(facts: NodeFacts) -> Finding:
 def _check(client: Client) -> Finding:
     import datetime as dt
 
+    from clusterd.handlers.certificate_paths import own_certificate_path
+    from clusterd.host.own_certificate import covers
     from clusterd.setup.certificate_renewal import read_certificates
-    from clusterd.setup.certificates import RENEW_DAYS, days_left, is_signed_by
+    from clusterd.setup.certificates import RENEW_DAYS, days_left, is_signed_by, names_of
 
     found, _ = read_certificates(client)
     if found.authority is None:
@@ -56,4 +58,14 @@ def _check(client: Client) -> Finding:
     if ends[first] < RENEW_DAYS / 2:  # the daemons should have renewed it long ago
         when = f"expires in {ends[first]:.0f} days" if ends[first] else "has expired"
         return problem(f"the certificate of {first} {when}", _RENEW)
-    return ok(f"valid for at least {ends[first]:.0f} days, renewed automatically")
+    text = f"valid for at least {ends[first]:.0f} days, renewed automatically"
+    own = client.files([own_certificate_path(found.me)])["files"]
+    names = {name.lower() for file in own for name in names_of(file["data"])}
+    both = names_of(found.pairs[found.me].certificate)
+    if taken := sorted(name for name in both if _is_host_name(name) and covers(names, name)):  # version 0.3 ignored it
+        text += f"; {taken[0]} has its own certificate, so programs that use this name must drop --cacert or ca_file"
+    return ok(text)
+
+
+def _is_host_name(name: str) -> bool:
+    return ":" not in name and not name.replace(".", "").isdigit()

@@ -8,7 +8,18 @@ from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, network, password, services
+from clusterd.cli.doctor import (
+    arbiter,
+    certificates,
+    configuration,
+    daemon,
+    disk,
+    group,
+    network,
+    password,
+    services,
+    ssh,
+)
 from clusterd.cli.doctor.finding import Finding, problem, reported
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.hints import adapt_commands
@@ -18,7 +29,8 @@ if TYPE_CHECKING:
 
     from clusterd.control.responses.status import Problem
 
-Check = Callable[[NodeFacts], Finding]
+Check = Callable[[NodeFacts], Finding | None]
+"""Returns None if its subject does not concern this cluster."""
 
 CHECKS: tuple[tuple[str, Check], ...] = (
     ("daemon", daemon.running),
@@ -31,6 +43,8 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("keys", configuration.keys),
     ("certificates", certificates.certificates),
     ("password", password.join_password),
+    ("group", group.rights),
+    ("root keys", ssh.root_keys),
     ("host name", configuration.host_name),
     ("addresses", configuration.addresses),
     ("duplicates", network.duplicates),
@@ -98,16 +112,17 @@ def _find(facts: NodeFacts) -> Iterator[tuple[str, Finding]]:
             reports.setdefault(one["check"], []).append(shown)
     for name, check in CHECKS:
         found, known = _run_check(check, facts), reports.pop(name)
-        if not known or (found.state in ("warning", "problem") and not any(one["node"] in (None, me) for one in known)):
+        is_new = not any(one["node"] in (None, me) for one in known)
+        if found is not None and (not known or (found.state in ("warning", "problem") and is_new)):
             yield name, found
         yield from ((name, reported(one)) for one in known)
     for name, unknown in reports.items():  # from a later version
         yield from ((name, reported(one)) for one in unknown)
 
 
-def _run_check(check: Check, facts: NodeFacts) -> Finding:
+def _run_check(check: Check, facts: NodeFacts) -> Finding | None:
     """Run a check and return its finding, or a problem if it takes too long, for example because a disk hangs."""
-    found: Future[Finding] = Future()
+    found: Future[Finding | None] = Future()
 
     def work() -> None:
         try:

@@ -164,8 +164,8 @@ def _restore_all(
 ) -> int:
     """Restore entries, and return the exit status (see Restoration.status)."""
     done = Restoration(chosen, named, overwrite=bool(context["overwrite"]))
-    done.run(client, current_entries(client), f"{ident}: {{}} quarantined entries were restored")
-    context.print_answer({"id": ident, "entries": done.rows}, lambda: "\n".join(done.lines()))
+    done.run(client, current_entries(client))
+    context.print_answer({"id": ident, "entries": done.rows, "revived": done.revived}, lambda: "\n".join(done.lines()))
     return done.status
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
+import io
 import os
 import sys
 from collections.abc import Mapping
 from itertools import chain, dropwhile, takewhile
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error, printable
@@ -114,17 +116,8 @@ def rm(context: CommandContext) -> int:
         else:
             part = {"op": "rm", "path": path, "recursive": recursive}
             changed = _change_if(client, context, part, {path: revision}, path)
-        _log_for_web_user(client, f"{changed['path']} was deleted")
     context.print_answer(changed, lambda: f"{printable(changed['path'])}  removed at revision {changed['revision']}")
     return 0
-
-
-def _log_for_web_user(client: Client, text: str) -> None:
-    """Add a change by a user of the web interface to the cluster log. Programs on the nodes change files too often."""
-    if "CLUSTERD_USER" in os.environ:
-        from clusterd.setup import audit
-
-        audit.log(client, text)
 
 
 def _change_if(
@@ -138,7 +131,6 @@ def _change_if(
 def mkdir(context: CommandContext) -> int:
     with context.client() as client:
         changed = client.mkdir(context["PATH"], parents=context["parents"] or False, **write_options(context))
-        _log_for_web_user(client, f"the directory {changed['path']} was created")
     context.print_answer(changed, lambda: f"{printable(changed['path'])}  created at revision {changed['revision']}")
     return 0
 
@@ -150,7 +142,6 @@ def mv(context: CommandContext) -> int:
             changed = _change_if(client, context, {"op": "mv", "path": old, "to": new}, {new: 0}, new)
         else:
             changed = client.move(old, new, **write_options(context))
-        _log_for_web_user(client, f"{old.strip('/')} was renamed to {changed['path']}")
     source = printable(context["FROM"].strip("/"))
     context.print_answer(
         changed, lambda: f"{source}  moved to {printable(changed['path'])} at revision {changed['revision']}"
@@ -187,25 +178,34 @@ def write_options(context: CommandContext) -> dict[str, Any]:
     return {"timeout": context["timeout"], "operation_id": context["id"]}
 
 
-def read_content(file: str | None) -> bytes:
-    """Return the bytes of a local file, or of standard input for None and `-`. Raises Failed."""
+def read_content(file: str | None, most: int = sys.maxsize) -> bytes:
+    """Return the bytes of a local file, or of standard input for None and `-`. Raises Failed, also beyond `most`."""
     try:
         if file in (None, "-"):
             if sys.stdin is None:  # closed by the caller (`<&-`), which does not mean an empty file
                 raise Failed("standard input is closed", "nothing was changed; for an empty file, use < /dev/null")
             if sys.stdin.isatty():  # without a message, the command would seem to hang
                 print_error("reading from the terminal; press Ctrl-D to finish")
-            return sys.stdin.buffer.read()
+            return _read_at_most(sys.stdin.buffer, most)
         with open(str(file), "rb") as source:
-            return source.read()
+            return _read_at_most(source, most)
     except OSError as error:
         raise Failed(f"{file or 'standard input'}: {error.strerror or error}", "nothing was changed") from None
+
+
+def _read_at_most(source: BinaryIO, most: int) -> bytes:
+    content = io.BytesIO()
+    while part := source.read(1 << 20):
+        if content.tell() + len(part) > most:
+            raise OSError(errno.EFBIG, "the file is too large")
+        content.write(part)
+    return content.getvalue()
 
 
 def print_data(context: CommandContext, found: Mapping[str, Any]) -> int:
     """Print the raw bytes or, with --json, the text (in base64 if it is not UTF-8)."""
     if not context.json:
-        context.write(found["data"])
+        context.write(found["data"].decode(errors="backslashreplace") if sys.stdout.isatty() else found["data"])
         return 0
     encoding, text = _text(found["data"])
     context.print_json({**found, "encoding": encoding, "data": text})

@@ -118,7 +118,7 @@ def restore(context: CommandContext) -> int:
             for name, entry in entries.items()
         ]
         done = Restoration(chosen, [path], overwrite=True)
-        name = (path or "/").replace("{", "{{").replace("}", "}}")
-        done.run(client, current, f"{name}: {{}} entries were restored from revision {revision}")
-    context.print_answer({"path": path, "revision": revision, "entries": done.rows}, lambda: "\n".join(done.lines()))
+        done.run(client, current)
+    answer = {"path": path, "revision": revision, "entries": done.rows, "revived": done.revived}
+    context.print_answer(answer, lambda: "\n".join(done.lines()))
     return done.status

@@ -11,8 +11,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.output import printable
-from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
+from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
 from clusterd.config import held_guests
+from clusterd.setup.backup import access
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
@@ -34,7 +35,7 @@ RESULTS = {
 class Restoration:
     """The entries to restore, and the results so far.
 
-    named:     the paths given on the command line. Other secrets and the configuration are skipped.
+    named:     the paths given on the command line. A directory among them does not name its contents.
     overwrite: replace files that differ in the tree.
     rows:      path, result (a key of RESULTS), revision and message of each entry.
     """
@@ -44,13 +45,11 @@ class Restoration:
     overwrite: bool
     rows: list[dict[str, Any]] = field(default_factory=list)
 
-    def run(self, client: Client, current: Mapping[str, Entry], note: str) -> None:
+    def run(self, client: Client, current: Mapping[str, Entry]) -> None:
         """Restore the entries one by one. Continue if one is refused, but stop if nothing can be written.
 
         current: the tree's entries, at least those at the paths to restore.
-        note:    the entry for the cluster log, with {} for the number of restored entries.
         """
-        from clusterd.setup import audit
 
         stopped = None
         for kept in self.chosen:
@@ -61,7 +60,9 @@ class Restoration:
             if kept.type == "removed":
                 reason = "the quarantined change is a removal"
             try:
-                if reason:
+                if reason and _is_unchanged(client, kept, entry := current.get(kept.path)):
+                    row["result"], row["revision"] = "same", entry and entry["revision"]
+                elif reason:
                     row["message"] = reason
                 else:
                     row["result"], row["revision"] = self._restore(client, kept, current.get(kept.path))
@@ -71,9 +72,8 @@ class Restoration:
             except ClientError as error:
                 row |= {"result": "refused", "message": error.message}
             self.rows.append(row)
-        if restored := sum(row["result"] == "restored" for row in self.rows):
-            audit.log(client, note.format(restored))
         if stopped is not None:
+            restored = sum(row["result"] == "restored" for row in self.rows)
             text = f"{restored} of {len(self.chosen)} entries were restored; to continue, run the command again"
             stopped.message += f" ({text})"
             raise stopped
@@ -86,6 +86,12 @@ class Restoration:
         """
         results = {row["result"] for row in self.rows if row["result"] != "left_out" or row["path"] in self.named}
         return 1 if results & {"refused", "incomplete", "left_out"} else 6 if "other" in results else 0
+
+    @property
+    def revived(self) -> list[access.Revived]:
+        """The users and API tokens that were restored."""
+        restored = {row["path"] for row in self.rows if row["result"] == "restored"}
+        return find_revived(kept for kept in self.chosen if kept.path in restored)
 
     def _restore(
         self, client: Client, kept: DiscardedEntry, entry: Entry | None, again: bool = True
@@ -126,6 +132,20 @@ class Restoration:
                 yield f"{printable(row['path'])}  {text}{printable(why)}"
         if same:
             yield f"{same} of {len(self.rows)} {'was' if same == 1 else 'were'} already in the tree"
+        yield from (f"revived: {access.describe(one)}" for one in self.revived)
+
+
+def find_revived(entries: Iterable[DiscardedEntry]) -> list[access.Revived]:
+    """Return the users and API tokens among these entries."""
+    return access.find_revived({kept.path: bytes(kept.data or b"") for kept in entries if kept.type == "file"})
+
+
+def _is_unchanged(client: Client, kept: DiscardedEntry, entry: Entry | None) -> bool:
+    """Return True if the tree is known to have this version."""
+    try:
+        return kept.type != "removed" and compare(client, kept, entry) == "same"
+    except Denied:
+        return False
 
 
 def current_entries(client: Client, path: str = "") -> dict[str, Entry]:
@@ -159,22 +179,14 @@ def compare(client: Client, kept: DiscardedEntry, entry: Entry | None) -> str:
 
 
 def exclusion_reason(path: str, named: Iterable[str]) -> str:
-    """Return the reason for skipping a file, or "". Of the files named on the command line, only locks are skipped."""
-    if path == "corosync.conf" and path not in named:
+    """Return the reason for skipping a file, or "".
+
+    Ordinary files are restored. Any other is restored only if its own path is in `named`, and a lock never.
+    """
+    if path in ("corosync.conf", "corosync.conf.new") and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"
     if path.startswith(("priv/lock/", "priv/lease/", f"{held_guests.FOLDER}/")) or path == "priv/lease":
         return "an old lock"
-    if path not in named and _is_secret(path):
-        return "an old secret or certificate; to restore it, name its path in the command"
+    if path not in named and not access.is_ordinary(path):
+        return "it could bring back a revoked secret or right; to restore it, name its path in the command"
     return ""
-
-
-def _is_secret(path: str) -> bool:
-    """Return True for secrets, certificates and join, leave or rename records: old ones must not take effect again."""
-    from clusterd.admission import password, tokens
-    from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
-    from clusterd.handlers.certificate_paths import RENAMING
-    from clusterd.setup.backup.restored_tree import is_key
-
-    folders = (f"{tokens.FOLDER}/", f"{JOINING_FOLDER}/", f"{LEAVING_FOLDER}/")
-    return is_key(path) or path in (password.PATH, RENAMING) or path.startswith(folders)

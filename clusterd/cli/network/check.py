@@ -61,10 +61,10 @@ def check(context: CommandContext) -> int:
 
 
 def _given_code(context: CommandContext) -> str | None:
-    """Return the code from --code-file or --code, or None."""
+    """Return the code from --code-file, or None."""
     if context["code-file"] is not None:
         return _parse_code(read_secret(context["code-file"]))
-    return _parse_code(context["code"]) if context["code"] is not None else None
+    return None
 
 
 def _parse_code(text: str) -> str:

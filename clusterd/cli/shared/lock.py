@@ -181,12 +181,9 @@ def list_(context: CommandContext) -> int:
 
 
 def release(context: CommandContext) -> int:
-    from clusterd.setup import audit
 
     with context.client() as client:
         row = client.release_lease(context["NAME"], timeout=context["timeout"], operation_id=context["id"])
-        if holder := row["holder"]:
-            audit.log(client, f"the lock {row['name']} was taken from {holder['node_name']}")
     context.print_answer(row, lambda: _released(row))
     return 0
 

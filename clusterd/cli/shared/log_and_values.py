@@ -10,6 +10,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.files.files import print_data, read_content
 from clusterd.cli.output import print_error, printable
 from clusterd.client import Missed, UsageError
+from clusterd.control.log_kinds import is_daemon_tag
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import LogEntry
@@ -41,7 +42,7 @@ def log(context: CommandContext) -> int:
 def _write(context: CommandContext) -> int:
     from clusterd.setup import audit
 
-    user = audit.account_name() if audit.is_web_user() else audit.user_name()
+    user = audit.user_name()
     with context.client() as client:
         written = client.write_log(context["write"], tag=context["tag"], user=user, priority=context["priority"])
     context.print_answer(written, lambda: "written")
@@ -89,5 +90,6 @@ def _line(entry: LogEntry) -> str:
     """Format an entry as syslog does, with its severity if it is a warning or worse."""
     when = time.strftime("%b %d %H:%M:%S", time.localtime(entry["time"]))
     severity = f"{_SEVERITIES[entry['priority']]}: " if entry["priority"] < len(_SEVERITIES) else ""
-    source = f"{entry['tag']}[{entry['pid']}] {entry['user']}"
+    is_named = is_daemon_tag(entry["tag"]) and entry["text"].startswith((f"{entry['user']} ", f"{entry['user']}:"))
+    source = f"{entry['tag']}[{entry['pid']}]" + ("" if is_named else f" {entry['user']}")
     return printable(f"{when}  {entry['node']}  {source}: {severity}{entry['text']}")

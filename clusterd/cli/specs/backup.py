@@ -7,6 +7,13 @@ from clusterd.cli.specs.cluster import DRY_RUN, LINKS, PATH_OPTIONS, YES
 
 _PASSPHRASE = Option("passphrase-file", "read the passphrase from FILE (`-` for stdin)", "FILE", complete="file")
 
+
+def _fingerprint(text: str) -> str:
+    if len(text) != 64 or text.lower().strip("0123456789abcdef"):
+        raise ValueError("expected the 64 hexadecimal digits that `clusterctl backup` has printed")
+    return text.lower()
+
+
 COMMANDS = (
     Command(
         "backup",
@@ -36,6 +43,8 @@ COMMANDS = (
         (
             Option("identity", "private key for the backup (of age or SSH)", "FILE", complete="file"),
             _PASSPHRASE,
+            Option("signer", "require the signature of this key", "FINGERPRINT", convert=_fingerprint),
+            Option("unverified", "accept a backup whose origin is not verified"),
             Option("as", "the old node whose place this host takes", "NODE", convert=setup_rule("node_name")),
             *LINKS,
             Option("other-cluster", "accept files of another cluster"),
@@ -43,10 +52,8 @@ COMMANDS = (
             DRY_RUN,
             *PATH_OPTIONS,
         ),
-        "In a running cluster, this lists the files that differ and replaces them\n"
-        "after a confirmation; files that are not in the backup stay. On a host\n"
-        "without a cluster, it starts the cluster with this host as its only node.\n"
-        "Then add the others. The original may still be running, so the copy has no\n"
-        "arbiter and starts no guest until you run the commands that this one prints.",
+        "In a running cluster, this replaces the files that differ, after a question.\n"
+        "It skips private files, keys and rights unless PATH is the file itself. On a\n"
+        "new host, it starts a cluster of one node, without arbiter or running guests.",
     ),
 )

@@ -76,8 +76,8 @@ COMMANDS = (
         (
             *LINKS,
             Option("token-file", "read the token from FILE (`-` for stdin)", "FILE", complete="file"),
-            Option("token", "token from `join-token`", "TOKEN", hidden=True, secret=True),
             _PASSWORD,
+            Option("code-file", "read the code of `admin` from FILE (`-` for stdin)", "FILE", complete="file"),
             Option("fingerprint", "certificate fingerprint of ADDR; default: prompt", "FP"),
             Option("nodeid", "this node's id; default: the lowest free one", "ID", convert=number(1, 65535)),
             Option("votes", "this node's votes; default: 1", "V", convert=number(0, 65535)),
@@ -85,11 +85,10 @@ COMMANDS = (
             DRY_RUN,
             *PATH_OPTIONS,
         ),
-        "The command asks for a token from `join-token`, or for the cluster's password.\n"
-        "All checks run before anything is changed. If a step fails or is interrupted,\n"
-        "everything is rolled back. This host's old files are quarantined (see\n"
-        "`fs discarded`). Its addresses are detected if it is on the same networks as the\n"
-        "other nodes.",
+        "The command asks for a token from `join-token`, or for the cluster's password\n"
+        "and its code, if any. All checks come first, and a failure or an interrupt\n"
+        "rolls everything back. This host's old files are quarantined (`fs discarded`).\n"
+        "Its addresses are detected if it is on the same networks as the other nodes.",
     ),
     Command(
         "updatecerts",
@@ -99,11 +98,12 @@ COMMANDS = (
             Option("force", "renew this node's certificate even if it is not due"),
             Option("new-authority", "also replace the CA, and thus all certificates"),
             Option("ssh", "also let root use SSH between the nodes"),
+            Option("yes", "with --ssh: trust the new keys without asking", short="y"),
             DRY_RUN,
         ),
         notes="The daemon does this automatically once a day, and whenever nodes join or leave.\n"
         "clusterd does not use SSH, but crmsh and Proxmox VE's migration do. For them,\n"
-        "run `updatecerts --ssh` once on every node.",
+        "run `updatecerts --ssh` on every node, and then again to accept the later keys.",
     ),
     Command(
         "password",

@@ -167,9 +167,9 @@ COMMANDS = (
         (_PATH,),
         (Option("revision", "the version to restore; see `fs log`", "R", required=True, convert=_REVISION),),
         "The version is written as a new revision. This also brings back removed files.\n"
-        "In a directory, files that did not exist then are kept, and old secrets and\n"
-        "locks are skipped. If a file is changed at the same time, the change is kept\n"
-        "(exit 6).",
+        "In a directory, files that did not exist then are kept, and private files, keys,\n"
+        "rights and locks are skipped. If a file is changed at the same time, the change\n"
+        "is kept (exit 6).",
     ),
     Command(
         "fs outcome",

@@ -14,7 +14,6 @@ COMMANDS = (
         options=(
             Option("listen", "respond to another host and print the command to run there"),
             Option("code-file", "read the code from FILE (`-` for stdin)", "FILE", complete="file"),
-            Option("code", "one-time code printed by the other host", "CODE", hidden=True, secret=True),
             Option("seconds", "seconds per path (default: 1) or to listen (default: 300)", "S", convert=seconds),
             Option(
                 "links", "with --listen: only the ports of these links, such as 0,1", "LINKS", convert=ports.parse_links

@@ -26,7 +26,6 @@ COMMANDS = (
         (Argument("ADDR", "address of the arbiter's host"),),
         (
             Option("token-file", "read the token from FILE (`-` for stdin)", "FILE", complete="file"),
-            Option("token", "token from `clusterd-qnetd invite`", "TOKEN", hidden=True, secret=True),
             Option("port", "TCP port of the arbiter; default: 5403", "N", default=5403, convert=number(1, 65535)),
             Option("algorithm", "ffsplit or lms; default: ffsplit", "NAME", convert=_algorithm),
             Option("tie-breaker", "lowest, highest or a node id; default: lowest", "ID", convert=_tie_breaker),

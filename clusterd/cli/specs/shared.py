@@ -43,7 +43,7 @@ COMMANDS = (
             Option("until", "show only entries before this time, such as 16:00", "TIME", convert=_past_time),
             Option("follow", "print entries oldest first, then new ones until Ctrl-C", short="f"),
             Option("write", "add an entry instead of showing the log", "TEXT"),
-            Option("tag", "with --write: program name; default: clusterctl", "TAG", default="clusterctl"),
+            Option("tag", "with --write: program name; default: note", "TAG", default="note"),
             Option(
                 "priority",
                 "with --write: 0 (emergency) to 7 (debug); default: 6",

@@ -1,4 +1,4 @@
-"""Defines the commands for the web interface: its address, its users and API tokens."""
+"""Defines the commands for the web interface: its address, its users, API tokens and certificates."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ _USER = Argument("NAME", "name of the user", convert=_name)
 _TOKEN = Argument("NAME", "name of the token, such as that of the program", convert=_name)
 _ROLE = Option("role", "viewer (default) may only read, admin may change", "ROLE", default="viewer", convert=_role)
 _PASSWORD = Option("password-file", "read the password from FILE (`-` for stdin)", "FILE", complete="file")
+_NODE = Option("node", "name, id or address of the node; default: this node", "NODE", complete="member")
 
 COMMANDS = (
     Command(
@@ -64,6 +65,24 @@ COMMANDS = (
         "This ends all sessions of the user.",
     ),
     Command(
+        "user enable-totp",
+        "web.totp:enable",
+        "give a user a second factor (an authenticator app)",
+        (_USER,),
+        (DRY_RUN,),
+        "The command shows a QR code for the app, and asks for the app's first code.\n"
+        "Without a terminal, it reads the code from stdin. This ends all sessions of the\n"
+        "user. If `admin` has a second factor, joining with the password needs it too.",
+    ),
+    Command(
+        "user reset-totp",
+        "web.totp:reset",
+        "remove a user's second factor",
+        (_USER,),
+        (DRY_RUN,),
+        "This ends all sessions of the user. It needs quorum; the link from\n`clusterctl web` logs in without.",
+    ),
+    Command(
         "user remove",
         "web.users:remove",
         "remove a user of the web interface",
@@ -91,4 +110,36 @@ COMMANDS = (
     ),
     Command("api-token list", "web.tokens:list_", "list the tokens of the HTTP API"),
     Command("api-token remove", "web.tokens:remove", "remove a token of the HTTP API", (_TOKEN,), (DRY_RUN,)),
+)
+
+CERTIFICATES = (
+    Command(
+        "certificate set",
+        "web.certificate:set_",
+        "install your own certificate for a node",
+        (
+            Argument("CHAIN", "PEM file with the certificate, followed by its chain", complete="file"),
+            Argument("KEY", "PEM file with its private key; default: CHAIN", required=False, complete="file"),
+        ),
+        (_NODE, DRY_RUN),
+        "Clients that use one of its host names get this certificate at once. All others,\n"
+        "such as joining hosts, still get the one from the cluster's authority. You must\n"
+        "renew it yourself; certbot can run this command as its deploy hook.",
+        own=("node",),
+    ),
+    Command(
+        "certificate show",
+        "web.certificate:show",
+        "show the certificates of the nodes",
+        options=(_NODE._replace(help="name, id or address of a node; default: all nodes"),),
+        own=("node",),
+    ),
+    Command(
+        "certificate remove",
+        "web.certificate:remove",
+        "remove a node's own certificate",
+        (),
+        (_NODE, DRY_RUN),
+        own=("node",),
+    ),
 )

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import socket
-import struct
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
+from clusterd.compat.listener.socket_names import find_holder
 from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.handlers.problems import warning
@@ -29,7 +28,6 @@ _LEAST_MEMORY = 32 << 20
 """Bytes in /dev/shm that a large program such as Pacemaker needs."""
 _RECENT = 3600.0
 """Seconds for which a refused program counts as a problem."""
-_ABSTRACT_NAME = 107
 
 
 def status(context: CommandContext) -> int:
@@ -75,9 +73,15 @@ def _find_host_problems() -> Iterator[Problem]:
     wanted = replaced_units.is_wanted()
     replaced = replaced_units.replaced_units()
     for program, unit in UNITS.items():
-        holder = find_listener(next(iter(SERVICES[program])))
-        if holder is not None and "clusterd" not in _command_line(holder):
-            text = f"{_NAMES[program]} (pid {holder}) is running, so programs use it instead of clusterd"
+        holders = {name: found for name in SERVICES[program] if (found := find_holder(name))}
+        holder = next(iter(holders.values()), None)
+        if taken := next((name for name, found in holders.items() if found.uid), None):
+            pid, uid = holders[taken]
+            text = f"process {pid} of user {uid} has taken the socket name {taken}, and can deceive root's programs"
+            fix = f"kill -9 {pid}" + (f" && systemctl restart {unit}" if _is_enabled(unit) else "")
+            yield _warning(text, fix, code="compat_name_taken")
+        elif holder is not None and "clusterd" not in _command_line(holder.pid):
+            text = f"{_NAMES[program]} (pid {holder.pid}) is running, so programs use it instead of clusterd"
             yield _warning(text, f"systemctl stop {unit} && clusterctl start", code="compat_displaced")
         elif wanted and service.has_systemd() and f"{unit}.service" not in replaced:
             text = f"{unit}.service starts {_NAMES[program]} instead of clusterd-compat"
@@ -95,18 +99,6 @@ def _is_enabled(unit: str) -> bool:
     from clusterd.setup.processes import service
 
     return service.has_systemd() and service.systemctl("is-enabled", "--quiet", unit).returncode == 0
-
-
-def find_listener(name: str) -> int | None:
-    """Return the id of the process that accepts programs for a service, or None if there is none."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        probe.setblocking(False)  # a listener that hangs has a full backlog
-        try:
-            probe.connect(b"\0" + name.encode().ljust(_ABSTRACT_NAME, b"\0"))
-        except OSError:
-            return None
-        pid, _, _ = struct.unpack("=iII", probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    return int(pid)
 
 
 def _command_line(pid: int) -> str:

@@ -6,7 +6,6 @@ import contextlib
 
 from clusterd.cli.context import CommandContext
 from clusterd.client import Client, Conflict, NotFound
-from clusterd.setup import audit
 
 
 def read_all(client: Client, folder: str) -> dict[str, bytes]:
@@ -36,7 +35,6 @@ def create(context: CommandContext, path: str, data: bytes, what: str) -> None:
             client.cas(path, data, 0)
         except Conflict:
             raise Conflict(f"{what} already exists", "nothing was changed") from None
-        audit.log(client, f"{what} was added")
 
 
 def remove(context: CommandContext, path: str, what: str) -> int:
@@ -47,7 +45,6 @@ def remove(context: CommandContext, path: str, what: str) -> int:
             client.stat(path)
             if not context["dry-run"]:
                 client.remove(path)
-                audit.log(client, f"{what} was removed")
         except NotFound:
             done = ""
     answer = {"changed": [done] if done else [], "dry_run": bool(context["dry-run"])}

@@ -120,7 +120,7 @@ class SetupRequests:
         """Send the secret to the command, and its output to the page and, unless it only checks, to the terminal."""
         assert process.stdin is not None and process.stdout is not None
         with contextlib.suppress(BrokenPipeError, ValueError):  # closed already, if this continues after Ctrl-C
-            process.stdin.write(f"{request.secret}\n".encode() if request.secret else b"")
+            process.stdin.write(request.input.encode())
             process.stdin.close()
         for line in process.stdout:
             text = line.decode("utf-8", "replace")

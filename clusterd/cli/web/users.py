@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
-from clusterd.admission import web_users
+from clusterd.admission import totp, web_users
 from clusterd.admission.password import matches
 from clusterd.admission.web_users import ADMIN, USERS, user_file, user_path, user_role
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext
 from clusterd.cli.web import records
 from clusterd.client import Conflict, NotFound, UsageError
-from clusterd.setup import audit
 
 _ABOUT_ADMIN = "the password of `admin` is the cluster's password", "run `clusterctl password` to change it"
 
@@ -27,7 +27,7 @@ def add(context: CommandContext) -> int:
     except Conflict:
         with context.client() as client:
             present = client.cat(user_path(name))["data"]
-        if user_role(name, present) != role or not (context["dry-run"] or matches(secret, present)):
+        if user_role(name, present) != role or not (context["dry-run"] or matches(secret, totp.password_part(present))):
             raise
         done = ""
     already = f"{name} already exists with the role {role}; nothing was changed"
@@ -45,15 +45,22 @@ def _read_password(context: CommandContext) -> str:
 def list_(context: CommandContext) -> int:
     with context.client() as client:
         found = records.read_all(client, USERS)
-    users: list[dict[str, Any]] = [{"name": ADMIN, "role": "admin"}]
-    users += [{"name": name, "role": user_role(name, file)} for name, file in sorted(found.items())]
+        own = b""
+        with contextlib.suppress(NotFound):
+            own = client.cat(user_path(ADMIN))["data"]
+    users: list[dict[str, Any]] = [
+        {"name": name, "role": user_role(name, file), "totp": totp.read_factor(file) is not None}
+        for name, file in [(ADMIN, own), *sorted(found.items())]
+    ]
 
     def human() -> Any:
         from clusterd.cli.render import new_table
 
-        table = new_table(("User", "left"), ("Role", "left"))
+        table = new_table(("User", "left"), ("Role", "left"), ("Second factor", "left"))
         for user in users:
-            table.add_row(user["name"], user["role"] or "none: the record is damaged")
+            table.add_row(
+                user["name"], user["role"] or "none: the record is damaged", "TOTP" if user["totp"] else "none"
+            )
         return table
 
     context.print_answer({"users": users}, human)
@@ -71,8 +78,8 @@ def password(context: CommandContext) -> int:
             raise NotFound(f"user {name} does not exist", "run `clusterctl user list`") from None
         if not context["dry-run"]:
             role = web_users.user_role(name, record["data"]) or "viewer"
-            client.cas(user_path(name), user_file(_read_password(context), role), record["revision"])
-            audit.log(client, f"the password of user {name} was changed")
+            file = totp.keep_factor(record["data"], user_file(_read_password(context), role))
+            client.cas(user_path(name), file, record["revision"])
     done = f"the password of {name} {'would be' if context['dry-run'] else 'was'} changed"
     context.print_answer({"user": name, "changed": [done]}, lambda: done)
     return 0

@@ -90,7 +90,7 @@ class CfgSession(CorosyncSession):
     """A connected program."""
 
     def __init__(self, service: Cfg, client: Client) -> None:
-        super().__init__(client)
+        super().__init__(client, service.programs.may_control(client.credentials))
         self._service = service
 
     def close(self) -> None:
@@ -163,6 +163,7 @@ class CfgSession(CorosyncSession):
             for line in (error.problems if isinstance(error, ConfigRefused) else ()) or (str(error),):
                 programs.log.error(f"config: reload for {self.client.name} failed: {line}")
             return response(14, error_of(error))
+        programs.record_change(self.client, "reloaded the configuration")
         return response(14)
 
     def _reopen_logs(self, message: bytes) -> bytes:
@@ -196,16 +197,16 @@ class CfgSession(CorosyncSession):
         return response(3)
 
     requests = {
-        0: Request(16, _ring_status),
-        1: Request(16, _enable_ring),
-        2: Request(26, _kill_node),
-        3: Request(20, _try_shutdown),
-        4: Request(20, _reply_to_shutdown),
-        5: Request(20, _node_addresses),
-        6: Request(16, _local_node),
-        7: Request(16, _reload),
-        8: Request(16, _reopen_logs),
-        9: Request(28, _node_status),
-        10: Request(17, _start_tracking),
-        11: Request(16, _stop_tracking),
+        0: Request(16, _ring_status, public=True),
+        1: Request(16, _enable_ring, reply=1),
+        2: Request(26, _kill_node, reply=8),
+        3: Request(20, _try_shutdown, reply=9),
+        4: Request(20, _reply_to_shutdown, reply=13),
+        5: Request(20, _node_addresses, public=True),
+        6: Request(16, _local_node, public=True),
+        7: Request(16, _reload, reply=14),
+        8: Request(16, _reopen_logs, reply=15),
+        9: Request(28, _node_status, public=True),
+        10: Request(17, _start_tracking, reply=2),
+        11: Request(16, _stop_tracking, reply=3),
     }

@@ -46,6 +46,7 @@ class Cpg:
         self.senders = services.backend.group_senders
         self.fencing = services.fencing
         self.check_access: Callable[[Credentials], int] = services.check_access
+        self.may_join = services.may_join
         self.sessions: dict[CpgSession, None] = {}
         self.ring: ConfigurationChange | None = None
         """The active ring."""
@@ -154,6 +155,8 @@ class CpgSession:
             return CsError.NAME_TOO_LONG
         if not request.group:
             return CsError.INVALID_PARAM
+        if not self.service.may_join(self.client.credentials, request.group):
+            return CsError.ACCESS
         if len(self._node.groups.members(request.group)) >= MAX_MEMBERS:
             return CsError.NO_RESOURCES
         self._membership = Membership(self, request.group, request.pid, bool(request.flags & WANTS_RING))

@@ -70,7 +70,7 @@ class QuorumSession(CorosyncSession):
     """A connected program. model: the version of the library's interface, 0 or 1."""
 
     def __init__(self, service: Quorum, client: Client) -> None:
-        super().__init__(client)
+        super().__init__(client, service.programs.may_control(client.credentials))
         self._service = service
         self.model = 0
 
@@ -126,11 +126,11 @@ class QuorumSession(CorosyncSession):
         return response(5, body=_HAS_PROVIDER)
 
     requests = {
-        0: Request(16, _is_quorate),
-        1: Request(24, _start_tracking),
-        2: Request(16, _stop_tracking),
-        3: Request(16, _initialize),
-        4: Request(24, _initialize_model),
+        0: Request(16, _is_quorate, public=True),
+        1: Request(24, _start_tracking, public=True),
+        2: Request(16, _stop_tracking, public=True),
+        3: Request(16, _initialize, public=True),
+        4: Request(24, _initialize_model, public=True),
     }
 
 

@@ -23,19 +23,27 @@ class Request(NamedTuple):
 
     size:   the minimum size in bytes, header included.
     answer: returns the response, or a coroutine that returns it. Called with the session and the request.
+    public: True if every admitted program may send it. Otherwise, only those that may control the node.
+    reply:  the id of its response, which a refusal also has.
     """
 
     size: int
     answer: Callable[[Any, bytes], bytes | Coroutine[Any, Any, bytes]]
+    public: bool = False
+    reply: int = 0
 
 
 class CorosyncSession:
-    """A program's connection to one of corosync's services. Subclasses list their requests by id."""
+    """A program's connection to one of corosync's services. Subclasses list their requests by id.
+
+    may_control: see `CompatServices.may_control`.
+    """
 
     requests: ClassVar[Mapping[int, Request]] = {}
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, may_control: bool) -> None:
         self.client = client
+        self._may_control = may_control
         self._task: asyncio.Task[None] | None = None  # prepares a response
         self._closed = False
 
@@ -46,6 +54,9 @@ class CorosyncSession:
         if request is None or len(message) < request.size:
             self.client.report_invalid(message)
             self.client.respond(response(0, CsError.INVALID_PARAM))
+            return True
+        if not (request.public or self._may_control):
+            self.client.respond(response(request.reply, CsError.ACCESS))
             return True
         answer = request.answer(self, message)
         if isinstance(answer, bytes):

@@ -108,7 +108,7 @@ class VotequorumSession(CorosyncSession):
     """
 
     def __init__(self, service: Votequorum, client: Client) -> None:
-        super().__init__(client)
+        super().__init__(client, service.programs.may_control(client.credentials))
         self._service = service
         self.is_device = False
         self.ring = NO_RING
@@ -173,7 +173,7 @@ class VotequorumSession(CorosyncSession):
             programs.log.warning(f"compat: {self.client.name} could not {text}: {error}")
             return response(0, error_of(error))
         if is_news:
-            programs.backend.local.log_as_daemon(f"{self.client.name} {text}")
+            programs.record_change(self.client, text)
         return response(0)
 
     def _start_tracking(self, message: bytes) -> bytes:
@@ -218,11 +218,11 @@ class VotequorumSession(CorosyncSession):
         return response(0, self._service.device.allow_master_wins(_name(message, 16), allow))
 
     requests = {
-        0: Request(20, _get_info),
+        0: Request(20, _get_info, public=True),
         1: Request(20, _set_expected),
         2: Request(24, _set_votes),
-        3: Request(28, _start_tracking),
-        4: Request(16, _stop_tracking),
+        3: Request(28, _start_tracking, public=True),
+        4: Request(16, _stop_tracking, public=True),
         5: Request(271, _register_device),
         6: Request(271, _unregister_device),
         7: Request(526, _rename_device),

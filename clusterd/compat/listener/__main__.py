@@ -26,8 +26,9 @@ from typing import Any
 from clusterd import __version__
 from clusterd.compat.listener import config_copy, restart_flag
 from clusterd.compat.listener.daemon_link import DaemonLink
-from clusterd.compat.listener.handshake import Acceptor, NameTaken
+from clusterd.compat.listener.handshake import Acceptor
 from clusterd.compat.listener.shared_files import SharedFiles
+from clusterd.compat.listener.socket_names import NameTaken
 from clusterd.compat.pve2.rrd_files import RrdFiles, installed_layout
 from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -80,6 +81,7 @@ async def serve(program: str, path: str, log: Log) -> int:
         except NameTaken as error:
             log.error(str(error))
             return 2
+        notify.store(acceptor.listening)
         helpers = [loop.create_task(daemon.follow())]
         owns_host = path == DEFAULT_SOCKET  # otherwise, the daemon is one of several, in a lab or a benchmark
         if owns_host and program == "pve2":
@@ -96,6 +98,9 @@ async def serve(program: str, path: str, log: Log) -> int:
             notify.stopping("disconnecting programs")
         if owns_host and program == "pve2":
             restart_flag.create()
+        if not stop.is_set():  # the next version inherits the names
+            for sock in acceptor.listening:
+                os.set_inheritable(os.dup(sock.fileno()), True)
         acceptor.close()
         daemon.close()
         for helper in helpers:

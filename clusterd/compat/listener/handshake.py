@@ -1,7 +1,6 @@
 """Accepts programs under libqb's socket names and answers their first message.
 
-All sockets are in the abstract namespace, where names are padded to their full length. The answer names the files of
-the rings, or contains an error. Sources: libqb's ipc_setup.c and ipc_int.h.
+The answer names the files of the rings, or contains an error. Sources: libqb's ipc_setup.c and ipc_int.h.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ from clusterd.compat.ipc.handover import Answer, Kind, Request
 from clusterd.compat.ipc.ring_files import ring_names
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.shared_files import SharedFiles
+from clusterd.compat.listener.socket_names import listen
 from clusterd.compat.service import Credentials
 from transport.core import Log
 
@@ -26,9 +26,6 @@ _RESPONSE = struct.Struct("=i4xi4xi4xiIQ4096s4096s4096s")  # id, size, error, ty
 _AUTHENTICATE = -1
 _SHARED_MEMORY = 1
 _UCRED = struct.Struct("=iII")
-_NAME_LENGTH = 108
-_BACKLOG = 1024
-"""As many programs as the daemon serves. libqb does not wait for room in the backlog."""
 _MAX_WAITING = 32
 """Programs of one user that may wait at the same time, except for root. Every local user can connect."""
 _REFUSAL = 0.1
@@ -45,10 +42,6 @@ _REPEAT = 3600.0
 """Seconds after which the same reason for a refusal is logged again."""
 
 
-class NameTaken(Exception):  # noqa: N818
-    """Another process listens on one of the names."""
-
-
 def encode_response(error: int, max_message: int = 0, names: Iterable[str] = ("", "", "")) -> bytes:
     """Return the answer to a program's first message.
 
@@ -60,22 +53,6 @@ def encode_response(error: int, max_message: int = 0, names: Iterable[str] = (""
     return _RESPONSE.pack(_AUTHENTICATE, _RESPONSE.size, -error, kind, max_message, 0, *encoded)
 
 
-def listen(service: str) -> socket.socket:
-    """Return a listening socket with the name of a service. Raises NameTaken."""
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
-    try:
-        sock.bind(b"\0" + service.encode().ljust(_NAME_LENGTH - 1, b"\0"))
-        sock.listen(_BACKLOG)
-    except OSError as error:
-        sock.close()
-        if error.errno != errno.EADDRINUSE:
-            raise
-        program = "pmxcfs" if service == "pve2" else "corosync"
-        text = f"another process already accepts programs for {service}; stop {program}, then start this service again"
-        raise NameTaken(text) from None
-    return sock
-
-
 class Acceptor:
     """Accepts programs and passes them to the daemon."""
 
@@ -84,7 +61,7 @@ class Acceptor:
         self._daemon = daemon
         self._files = files
         self._log = log
-        self._listening: list[socket.socket] = []
+        self.listening: list[socket.socket] = []
         self._number = 0
         self._waiting: dict[asyncio.Task[None], int] = {}  # the user of each waiting program
         self._turn = asyncio.Lock()
@@ -94,12 +71,12 @@ class Acceptor:
         """Listen for the programs of these services. Raises NameTaken."""
         for service in services:
             sock = listen(service)
-            self._listening.append(sock)
+            self.listening.append(sock)
             self._loop.add_reader(sock, self._accept, sock, service)
 
     def close(self) -> None:
         """Accept no more programs, and disconnect those that are waiting."""
-        for sock in self._listening:
+        for sock in self.listening:
             self._loop.remove_reader(sock)
             sock.close()
         for task in self._waiting:

@@ -1,8 +1,8 @@
 """Answers the requests that Proxmox VE's programs send to pmxcfs, under the same socket name: `pve2`.
 
-Root may use all requests. Members of the group `www-data`, such as Proxmox VE's web server, may only read, and no
-private files. A response contains either data or a negative errno. The texts of special files, such as `.members`,
-come from clusterd/handlers/special_files.py.
+Root may use all requests. Members of the group `www-data`, such as Proxmox VE's web server, may only read, and only
+what the local socket and the mount let them read. A response contains either data or a negative errno. The texts of
+special files, such as `.members`, come from clusterd/handlers/special_files.py.
 
 Sources: PVE::Cluster, which sends the requests, and pmxcfs's server.c.
 """
@@ -23,12 +23,15 @@ from cfs.node_status.cluster_log import DEFAULT_COUNT
 from cfs.node_status.metrics import MAX_TEXT, PREFIX
 from cfs.node_status.service import NODE_IP_KEY
 from cfs.node_status.values import MAX_VALUE
-from cfs.tree.permissions import is_private
+from cfs.tree.paths import normalize
+from cfs.tree.permissions import Caller, may_read
 from clusterd.compat.ipc.messages import REQUEST_HEADER, RESPONSE_HEADER, request_id, response
 from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
 from clusterd.control.requests import MAX_ENTRIES
+from clusterd.control.server.credentials import Peer
 from clusterd.handlers.node_values import RESERVED
+from clusterd.handlers.record import tag_of_note
 from clusterd.host import proxmox
 from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge
 
@@ -54,6 +57,7 @@ class Pve2:
 
     def __init__(self, programs: CompatServices) -> None:
         self.node = programs.node
+        self._authority = programs.authority
         self.values = programs.backend.local
         specials = self.values.specials
         self.guests = GuestProperties(lambda: self.node.replica.state, lambda: specials.guests_version)
@@ -63,12 +67,14 @@ class Pve2:
             self._group = -1
 
     def check_access(self, credentials: Credentials) -> int:
-        """Accept root and the group `www-data`. As in pmxcfs, only a process's primary group counts."""
-        return 0 if (credentials.uid, credentials.gid) == (0, 0) or self.is_reader(credentials) else errno.EACCES
+        """Accept root, and the group `www-data` if it may read files."""
+        return 0 if Caller.VIEWER in self.caller(credentials) else errno.EACCES
 
-    def is_reader(self, credentials: Credentials) -> bool:
-        """Return True for a process that may only read."""
-        return credentials.gid == self._group
+    def caller(self, credentials: Credentials) -> Caller:
+        """Return the rights of a process. As in pmxcfs, its primary group decides, even if its user is root."""
+        if credentials.gid == self._group:
+            return self._authority.caller(Peer(credentials.pid, uid=-1, gid=self._group))
+        return Caller.ADMIN if (credentials.uid, credentials.gid) == (0, 0) else Caller.OTHER
 
     def connect(self, client: Client) -> Pve2Session:
         return Pve2Session(self, client)
@@ -89,7 +95,7 @@ class Pve2Session:
         self._service = service
         self._client = client
         self._specials = service.values.specials
-        self._reader = service.is_reader(client.credentials)
+        self._caller = service.caller(client.credentials)
 
     def receive(self, message: bytes) -> bool:
         """Answer a request."""
@@ -149,8 +155,11 @@ class Pve2Session:
     def _get_config(self, body: bytes) -> bytes:
         """Return a file: path."""
         _require(body)
-        path = "/".join(part for part in _text(body).split("/") if part)
-        if self._reader and is_private(path):
+        try:
+            path = normalize(_text(body))
+        except ValueError:
+            raise _Failed(errno.ENOENT) from None
+        if not may_read(self._caller, path):
             raise _Failed(errno.EPERM)
         return self._read(path)
 
@@ -173,7 +182,7 @@ class Pve2Session:
         _require(len(body) > tag_end and not body[user_end - 1] and not body[tag_end - 1])
         if priority <= 7:  # pmxcfs ignores others, too
             user, tag, text = (_unescape(_text(part)) for part in (body[3:], body[user_end:], body[tag_end:]))
-            self._service.values.write_log(text, tag, user, priority, self._client.credentials.pid)
+            self._service.values.write_log(text, tag_of_note(tag), user, priority, self._client.credentials.pid)
         return b""
 
     def _get_log(self, body: bytes) -> bytes:
@@ -208,6 +217,8 @@ class Pve2Session:
 
     def _verify_token(self, body: bytes) -> bytes:
         """Succeed if the file of API tokens contains this line: `USER!TOKEN SECRET`."""
+        if Caller.PROXY not in self._caller:  # the answer reveals something about a private file
+            raise _Failed(errno.EPERM)
         token = body[:-1]
         _require(token and body[-1:] == b"\0" and b"\n" not in token and b"\0" not in token)
         known = False
@@ -223,7 +234,7 @@ class Pve2Session:
             raise _Failed(errno.EAGAIN)
 
     def _require_root(self) -> None:
-        if self._reader:
+        if self._caller is not Caller.ADMIN:
             raise _Failed(errno.EPERM)
 
 

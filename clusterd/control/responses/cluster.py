@@ -99,20 +99,29 @@ class WebIdentity(TypedDict):
     """The web service's certificate and key, as PEM texts.
 
     authority: the certificate of the cluster's certificate authority; None if the cluster has none.
+    own_certificate, own_key: the node's own certificate, unchecked. Absent if there is none; a missing key is "".
     """
 
     certificate: str
     key: str
     authority: str | None
+    own_certificate: NotRequired[str]
+    own_key: NotRequired[str]
 
 
 class LoggedIn(TypedDict):
-    """A session of the web interface. ticket: proves the user's identity on every node. expires: Unix time."""
+    """A session of the web interface.
+
+    ticket:  proves the user's identity on every node.
+    expires: Unix time.
+    totp:    True if the user has a second factor.
+    """
 
     ticket: str
     user: str
     role: Literal["viewer", "admin"]
     expires: float
+    totp: bool
 
 
 class LoggedOut(TypedDict):

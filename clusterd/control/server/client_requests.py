@@ -57,10 +57,13 @@ class ClientRequests:
         for running in list(self._requests.values()):
             running.cancel()
 
-    def refuse_all(self) -> None:
-        """Answer all requests with an error, because this node is leaving."""
+    def refuse_all(self, reason: dict[str, Any] | None = None) -> None:
+        """Answer all requests with an error. reason: None if this node is leaving."""
         for ident, running in self._requests.items():
-            self._owner.send({"id": ident, "error": self._unanswered(running.request)})
+            error = reason or self._unanswered(running.request)
+            if reason is not None and isinstance(running.request, Change):
+                error = self._unknown(running.request, "the session has ended, so the outcome is unknown")
+            self._owner.send({"id": ident, "error": error})
 
     def add(self, ident: int, name: str, result: object, request: Request) -> None:
         """Answer a request, now or when its work has ended.

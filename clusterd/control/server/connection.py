@@ -22,11 +22,12 @@ from pydantic import ValidationError
 from clusterd.control import errors, frames
 from clusterd.control.codes import PROTOCOL
 from clusterd.control.operation import HandledOperation
-from clusterd.control.operations import LOG_WRITE
 from clusterd.control.requests import Lease, Request
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.client_requests import ClientRequests
 from clusterd.control.server.credentials import Peer, peer_of
+from clusterd.control.server.recording import OnAnswer
+from clusterd.control.server.session import CHECK_INTERVAL, ENDING_SESSIONS, Session
 from clusterd.control.server.subscriptions import Subscription
 from clusterd.control.server.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError
@@ -39,9 +40,7 @@ _FEW_ITEMS = 1024  # likewise; each invalid item costs time
 _AROUND_DATA = 64 * 1024  # bytes of a request in addition to the content of a file
 _MAX_ITEMS = 16_384
 _MAX_ID = 1 << 53
-_LAST_ENTRY = 10.0
-"""Seconds for which a user whose session has ended can still write to the cluster log. Otherwise, the change that ended
-it, such as a new password, would not be recorded."""
+_NOT_FORWARDED = ("only the web service may pass on a session or API token", "send it to the HTTP API")
 _LOGGED_OUT = ("this session or API token is not valid, or no longer valid", "log in again")
 
 
@@ -80,9 +79,10 @@ class Connection(asyncio.Protocol):
         self._contents = Contents(0)
         self._requests = ClientRequests(server, self)
         self._subscriptions: dict[int, Subscription] = {}
+        self._recorded: dict[int, OnAnswer] = {}  # the unanswered requests that belong in the record
         self._greeted = False
-        self._credential = ""  # the ticket or token of the user for whom the process acts
-        self._valid_at = 0.0  # when it was last valid, on the loop's clock
+        self._session: Session | None = None  # of the user for whom the process acts
+        self._next_check: asyncio.TimerHandle | None = None
         self._leased = False  # used for a lease: a command that runs as another user may have inherited the socket
         self._open = False
         self._reading = True
@@ -142,7 +142,11 @@ class Connection(asyncio.Protocol):
         self._drained.set()
         if self._deadline is not None:
             self._deadline.cancel()
+        if self._next_check is not None:
+            self._next_check.cancel()
         self._requests.cancel_all()
+        for ident in list(self._recorded):
+            self._record(ident, {})
         for subscription in self._subscriptions.values():
             subscription.close()
         self._subscriptions.clear()
@@ -186,8 +190,10 @@ class Connection(asyncio.Protocol):
         (self._server.readers_budget if self._shares_time else self._server.budget).call_soon(callback)
 
     def send(self, message: Mapping[str, Any], *more: Mapping[str, Any]) -> None:
-        if "event" in message and self._credential and self._act_for(self._credential) is not None:
-            self.close()  # a stream ends with the user's session
+        if self._recorded:
+            self._record(message.get("id", -1), message)
+        if "event" in message and self._session is not None and (refusal := self._check_user()) is not None:
+            self._end_session(refusal)
         if self._open and not self._transport.is_closing():  # asyncio would log a write to a lost connection
             data = frames.pack(message)
             self._transport.write(b"".join((data, *map(frames.pack, more))) if more else data)
@@ -218,6 +224,8 @@ class Connection(asyncio.Protocol):
 
         inside_node: True if the node may be reporting events, so that the next request must wait for its turn.
         """
+        if self._session is not None and not self._requests:
+            self._session.after_change()
         if not self._open or self._reading or self._pumping:
             return
         if inside_node:
@@ -289,6 +297,7 @@ class Connection(asyncio.Protocol):
         ident, name, arguments = message.get("id"), message.get("op"), message.get("args")
         self._contents.complete(arguments if isinstance(arguments, dict) else {})
         if not self._greeted and isinstance(version := message.get("hello"), int):
+            self.peer = self.caller = self._server.authority.with_origin(self.peer, message.get("origin"))
             self._greet(version, message.get("credential"))
         elif self._greeted and self._is_fresh(ident) and isinstance(name, str) and isinstance(arguments, dict):
             self._request(ident, name, arguments)
@@ -308,6 +317,8 @@ class Connection(asyncio.Protocol):
         self._greeted = True
         if version == PROTOCOL:
             refusal = None if credential is None else self._act_for(credential)
+            if refusal is not None and refusal["code"] == "DENIED" and self._server.record is not None:
+                self._server.record.on_wrong_credential(self.peer, credential if isinstance(credential, str) else "")
             self._send_hello(refusal)
             if refusal is not None:
                 self.close()
@@ -319,27 +330,41 @@ class Connection(asyncio.Protocol):
         self.close()
 
     def _act_for(self, credential: object) -> dict[str, Any] | None:
-        """Take on the permissions of the user with this ticket or token. Return an error if it is not valid, else None.
+        """Take on the permissions of the user with this ticket or token. Return an error if it is not valid."""
+        if not self._server.authority.may_forward(self.peer):  # other users could guess without a limit or a record
+            return errors.make("DENIED", *_NOT_FORWARDED, self._node.node_id)
+        if self._server.users is not None and isinstance(credential, str):
+            self._session = Session(self._server.users, credential)
+            self._watch_session()
+        return self._check_user()
 
-        Called again before each request and event, because the user may have been removed in the meantime.
-        """
-        users = self._server.users
+    def _watch_session(self) -> None:
+        """End silent streams and pending requests with their session."""
+        self._next_check = self._server.loop.call_later(CHECK_INTERVAL, self._watch_session)
+        if (self._subscriptions or self._requests) and self._session is not None and self._session.has_ended():
+            self._end_session(errors.make("DENIED", *_LOGGED_OUT, self._node.node_id))
+
+    def _end_session(self, refusal: dict[str, Any]) -> None:
+        """Send the reason to all streams and pending requests, then close the connection."""
+        for ident in self._subscriptions:
+            self.send({"sub": ident, "end": refusal})
+        self._requests.refuse_all(refusal)
+        self._open = False
+        self._transport.close()
+
+    def _check_user(self) -> dict[str, Any] | None:
+        """Return an error if the user's credential is not valid now. Called before each request and event."""
         try:
-            user = users.identify(credential) if users is not None and isinstance(credential, str) else None
+            user = None if self._session is None else self._session.identify()
         except ClusterError as error:
             return errors.describe(error, self._node.node_id)
         if user is None:
             return errors.make("DENIED", *_LOGGED_OUT, self._node.node_id)
-        self._credential, self._valid_at = str(credential), self._server.loop.time()
         if user != self.caller.user:
             self.caller = replace(self.peer, user=user)
             if self._server.authority.may_change(self.caller):
                 self._accept_large_requests()
         return None
-
-    def _may_log(self, name: str) -> bool:
-        """Return True if an operation records why the user's session has just ended."""
-        return name == LOG_WRITE.name and self._server.loop.time() <= self._valid_at + _LAST_ENTRY
 
     def _send_hello(self, error: dict[str, Any] | None) -> None:
         node = self._node
@@ -357,8 +382,18 @@ class Connection(asyncio.Protocol):
             hello["user"] = {"name": self.caller.user.name, "role": self.caller.user.role}
         self.send(hello if error is None else {**hello, "error": error})
 
+    def _record(self, ident: int, response: Mapping[str, Any]) -> None:
+        """Record the outcome of a request, if it belongs in the record. A bug there must not cost its answer."""
+        if on_answer := self._recorded.pop(ident, None):
+            try:
+                on_answer(response)
+            except Exception:
+                self._server.stats.bugs += 1
+                self._server.log.error("local socket: a request could not be recorded", exc_info=True)
+
     def _cancel(self, ident: int) -> None:
         self._requests.cancel(ident)
+        self._record(ident, {})
         subscription = self._subscriptions.pop(ident, None)
         if subscription is not None:
             subscription.close()
@@ -375,10 +410,11 @@ class Connection(asyncio.Protocol):
                 "open another connection",
             )
             return
-        if self._credential and (refusal := self._act_for(self._credential)) is not None and not self._may_log(name):
+        if self._session is not None and (refusal := self._check_user()) is not None:
             self.send({"id": ident, "error": refusal})
             return
         request: Request | None = None
+        record = self._server.record
         try:
             operation = self._server.operations.get(name)
             if operation is None:
@@ -391,14 +427,20 @@ class Connection(asyncio.Protocol):
                 return
             denial = self._server.denial(self.caller, operation.permission)
             if denial:
+                if record is not None:
+                    record.on_denied(self.caller, operation)
                 self._refuse(ident, "DENIED", *denial)
                 return
             request = operation.request.model_validate(arguments)
-            if denied := self._denied_path(request):
-                self._refuse(ident, "DENIED", denied, "")
+            if record is not None and (on_answer := record.on_request(self.caller, operation, request)):
+                self._recorded[ident] = on_answer
+            if denial := self._server.authority.refusal(self.caller, request):
+                self._refuse(ident, "DENIED", *denial)
             elif operation.stream:
                 self._subscribe(ident, operation, request)
             else:
+                if self._session is not None and name in ENDING_SESSIONS:
+                    self._session.before_change()
                 self._requests.add(ident, name, operation.run(self._node, request, self, ident), request)
         except ValidationError as error:
             self._refuse(ident, "USAGE", errors.first_problem(name, error), "")
@@ -406,19 +448,6 @@ class Connection(asyncio.Protocol):
             self.send({"id": ident, "error": errors.describe(error, self._node.node_id)})
         except Exception:
             self._requests.answer_bug(ident, name, request)
-
-    def _denied_path(self, request: Request) -> str:
-        """Return the reason for refusing a request that names a path to which the caller has no access, or ""."""
-        authority = self._server.authority
-        if authority.owner(self.caller):
-            return ""
-        for path in request.touched():
-            if not authority.may_touch(self.caller, path):
-                return f"{path or '/'}: only root and the daemon's user have access"
-        for path in request.read():
-            if not authority.may_read(self.caller, path):
-                return f"{path or '/'}: only root, the daemon's user and members of its group may read files"
-        return ""
 
     def _subscribe(self, ident: int, operation: HandledOperation, request: Request) -> None:
         if len(self._subscriptions) >= self._limits.subscriptions:

@@ -20,6 +20,7 @@ from clusterd.control.operation import HandledOperation, Permission
 from clusterd.control.responses.status import SocketCounts
 from clusterd.control.server.connection import Connection, Node
 from clusterd.control.server.credentials import Authority, Peer, WebUsers
+from clusterd.control.server.recording import Recorder
 from clusterd.control.server.time_budget import READERS_REST, TimeBudget
 from transport.core import Log
 
@@ -77,6 +78,7 @@ class ControlServer:
     lab:        whether to allow lab operations.
     authority:  the permissions of local users.
     users:      the users for whom the web service can act; None if there are none.
+    record:     receives the requests and their outcomes.
     """
 
     def __init__(
@@ -90,6 +92,7 @@ class ControlServer:
         authority: Authority | None = None,
         limits: Limits | None = None,
         users: WebUsers | None = None,
+        record: Recorder | None = None,
     ) -> None:
         self.node = node
         self.operations = operations
@@ -99,6 +102,7 @@ class ControlServer:
         self.authority = authority or Authority()
         self.limits = limits or Limits()
         self.users = users
+        self.record = record
         self.stats = Stats()
         self.loop: asyncio.AbstractEventLoop
         self.readers_budget: TimeBudget
@@ -143,12 +147,12 @@ class ControlServer:
     # called by connections
 
     def limits_of(self, peer: Peer) -> Limits:
-        return self.limits if self.authority.may_forward(peer) else self._reader_limits
+        return self.limits if self.authority.is_preferred(peer) else self._reader_limits
 
     def admit(self, connection: Connection) -> str | None:
         """Register a new client. Return the reason if the client is refused, or None if it is admitted."""
         peer, limits = connection.peer, self.limits_of(connection.peer)
-        reader = not self.authority.may_forward(peer)
+        reader = not self.authority.is_preferred(peer)
         if len(self._connections) >= limits.clients:
             reason = f"this daemon already has {len(self._connections)} connections"
         elif reader and self._readers >= limits.clients - limits.reserved:
@@ -167,7 +171,7 @@ class ControlServer:
     def forget(self, connection: Connection) -> None:
         if connection in self._connections:
             self._connections.remove(connection)
-            self._readers -= not self.authority.may_forward(connection.peer)
+            self._readers -= not self.authority.is_preferred(connection.peer)
             self._by_uid[connection.peer.uid] -= 1
             if not self._by_uid[connection.peer.uid]:
                 del self._by_uid[connection.peer.uid]
@@ -177,7 +181,7 @@ class ControlServer:
         allowed: list[Permission] = ["read"]
         if self.authority.may_change(peer):
             allowed.append("write")
-            if self.lab:
+            if self.lab and self.authority.owner(peer):
                 allowed.append("lab")
         elif self.authority.may_forward(peer):
             allowed.append("web")
@@ -194,10 +198,12 @@ class ControlServer:
                 "this daemon was not started with --lab",
                 "run this in a lab: `clusterctl lab` starts its daemons with --lab",
             )
-        if permission == "owner" and self.authority.may_change(peer) and not self.authority.owner(peer):
-            return "only root and the daemon's user may do this", ""
-        if self.authority.may_change(peer) or (permission == "group" and self.authority.may_view(peer)):
+        if self.authority.owner(peer) or (permission == "group" and self.authority.may_view(peer)):
             return None
+        if permission == "write" and self.authority.may_change(peer):
+            return None
+        if peer.user is None and permission not in ("group", "write"):
+            return "only root and the daemon's user may do this", "run the command with `sudo`"
         if peer.user is not None:
             return f"{peer.user.name} may not change this cluster", "log in as a user with the role admin"
         what = "read this" if permission == "group" else "change this cluster"

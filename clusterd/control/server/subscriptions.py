@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 from clusterd.control.responses.status import SocketCounts
+from clusterd.control.server.credentials import Peer
 
 Cancel = Callable[[], None]
 """Ends a subscription. May be called repeatedly and at any time, even while an event is being pushed."""
@@ -20,6 +21,11 @@ Cancel = Callable[[], None]
 
 class Client(Protocol):
     """The connection of the client that called an operation."""
+
+    @property
+    def caller(self) -> Peer:
+        """The caller, as the server has identified it."""
+        ...
 
     @property
     def pid(self) -> int:

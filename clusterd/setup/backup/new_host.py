@@ -31,7 +31,7 @@ from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.version import increment_version
 from clusterd.host import disk_probe, resolver
 from clusterd.setup import addresses, create
-from clusterd.setup.backup import restored_tree
+from clusterd.setup.backup import host_settings, restored_tree
 from clusterd.setup.backup.archive import Backup
 from clusterd.setup.join import find_address_near
 from clusterd.setup.names import LinkAddress
@@ -42,6 +42,7 @@ from clusterd.setup.undo import guard
 from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from quorum.device.types import DEFAULT_PORT
+from transport.errors import BadArgument
 from transport.ids import NO_RING, NodeId, RingId
 
 _SPARE_BYTES = 16 << 20  # for the log and the database's journal
@@ -51,9 +52,10 @@ _SPARE_BYTES = 16 << 20  # for the log and the database's journal
 class NewHost:
     """The node that this host will be.
 
-    links:  link -> this host's address.
-    lost:   links of the old node for which this host has no address. They are removed.
-    config: the new corosync.conf, without the node's public key.
+    links:   link -> this host's address.
+    lost:    links of the old node for which this host has no address. They are removed.
+    config:  the new corosync.conf, without the node's public key.
+    omitted: the backup's settings that it lacks, because they could grant rights on this host.
     """
 
     id: NodeId
@@ -61,6 +63,7 @@ class NewHost:
     links: Mapping[int, str]
     lost: tuple[int, ...]
     config: bytes
+    omitted: tuple[str, ...]
 
 
 def old_nodes(backup: Backup) -> dict[str, NodeId]:
@@ -69,7 +72,10 @@ def old_nodes(backup: Backup) -> dict[str, NodeId]:
         sections = ConfigDraft(backup.config).sections("nodelist", "node")
     except ConfigError as error:
         raise Failed(f"the backup's configuration is invalid: {error.lines[0]}") from None
-    found = {amend.last_value(one, "name"): int(amend.last_value(one, "nodeid", "0")) for one in sections}
+    try:
+        found = {amend.last_value(one, "name"): int(amend.last_value(one, "nodeid", "0")) for one in sections}
+    except ValueError:
+        raise Failed("the backup's configuration is invalid: a node's id is not a number") from None
     return {name or str(node): node for name, node in found.items()}
 
 
@@ -78,8 +84,15 @@ def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> Ne
 
     given: the addresses from the command line. For other links, this host keeps the old address if it has it, or uses
            its address in the same network.
-    Raises UsageError if no address is found.
+    Raises UsageError if no address is found, and Failed if the configuration is invalid.
     """
+    try:
+        return _plan_host(backup, name, given)
+    except (BadArgument, ConfigError, KeyError, ValueError) as error:
+        raise Failed(f"the backup's configuration is invalid: {error!s:.200}", "nothing was changed") from None
+
+
+def _plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> NewHost:
     draft, node = ConfigDraft(backup.config), old_nodes(backup)[name]
     old = {one: {link: at[0] for link, at in links.items()} for one, links in amend.node_addresses(draft).items()}
     found = {link: one.address for link, one in addresses.resolve_own_links(given, name).items()} if given else {}
@@ -104,7 +117,8 @@ def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> Ne
         amend.remove_link(draft, link)
     for link, address in found.items():
         draft.set(amend.node_section(draft, node), f"ring{link}_addr", address)
-    return NewHost(node, name, dict(sorted(found.items())), lost, increment_version(draft.text))
+    text, omitted = host_settings.without_host_settings(draft)
+    return NewHost(node, name, dict(sorted(found.items())), lost, increment_version(text), omitted)
 
 
 class OldArbiter(NamedTuple):
@@ -127,8 +141,8 @@ def old_arbiter(backup: Backup) -> OldArbiter | None:
     keys = device_section.arbiter_keys(draft)
     if not keys.get("host"):
         return None
-    credentials = restored_tree.arbiter_credentials(backup)
-    by_hand = credentials is not None and not credentials.nodes
+    account = restored_tree.arbiter_account(backup)
+    by_hand = account is not None and account.signed_by_hand
     words = ["clusterctl", "qdevice", "setup", keys["host"], *["--corosync"] * by_hand]
     if keys.get("port", str(DEFAULT_PORT)) != str(DEFAULT_PORT):
         words += ["--port", keys["port"]]

@@ -7,19 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
 
 from cfs.limits import Limits
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
 from cfs.tree.guests import parse_guest_path
 from cfs.tree.tree import Tree
-from clusterd.admission import rate_limit, tokens
+from clusterd.admission import rate_limit, tokens, web_users
 from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Failed
 from clusterd.config import held_guests
 from clusterd.handlers import certificate_paths
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS
 from clusterd.setup import ssh_keys
-from clusterd.setup.backup.archive import Backup
+from clusterd.setup.backup.archive import ArbiterAccount, Backup
 from quorum.device import credentials
 from quorum.device.credentials import DeviceCredentials
 from transport.errors import BadArgument
@@ -38,8 +40,16 @@ def is_key(path: str) -> bool:
         certificate_paths.AUTHORITY,
         certificate_paths.AUTHORITY_KEY,
         credentials.PATH,
+        web_users.SALT,
         *_PROXMOX_TICKET_KEYS,
     )
+
+
+def without_keys(backup: Backup) -> Backup:
+    """Return the backup without what a restored cluster does not use: the original's keys, tokens and locks."""
+    outdated = tuple(f"{path}/" for path in (*_OUTDATED, certificate_paths.RENAMING))
+    files = {path: one for path, one in backup.files.items() if not (is_key(path) or f"{path}/".startswith(outdated))}
+    return replace(backup, files=files, arbiter=arbiter_account(backup))
 
 
 def find_guests(paths: Iterable[str]) -> list[int]:
@@ -47,27 +57,27 @@ def find_guests(paths: Iterable[str]) -> list[int]:
     return sorted({guest.number for path in paths if (guest := parse_guest_path(path))})
 
 
-def arbiter_credentials(backup: Backup) -> DeviceCredentials | None:
-    """Return the original's credentials for its arbiter, or None if they are missing or damaged."""
+def arbiter_account(backup: Backup) -> ArbiterAccount | None:
+    """Return the original's certificate for its arbiter, or None if it is missing or damaged."""
     with suppress(KeyError, ValueError):
-        return DeviceCredentials.decode(backup.files[credentials.PATH].data)
-    return None
+        found = DeviceCredentials.decode(backup.files[credentials.PATH].data)
+        return ArbiterAccount(found.certificate, not found.nodes)
+    return backup.arbiter
 
 
 def _without_root_keys(backup: Backup) -> bytes:
     """Return the authorized SSH keys without those of the original's nodes, which would be root on the copy."""
-    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, ssh_keys.AUTHORIZED_KEYS
+    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, AUTHORIZED_KEYS
     return ssh_keys.remove_keys({path: backup.files[path].data}, nodes)[path]
 
 
 def build_tree(backup: Backup) -> StateImage:
     """Return the tree. Raises Failed if the backup's files do not form one."""
     entries: dict[str, Entry] = {}
-    left_out = (*_OUTDATED, certificate_paths.RENAMING, certificate_paths.CONFIGURATION)
-    for path, file in backup.files.items():
-        if not is_key(path) and not any(f"{path}/".startswith(f"{one}/") for one in left_out):
+    for path, file in without_keys(backup).files.items():
+        if path.partition("/")[0] != certificate_paths.CONFIGURATION:
             kind = DIRECTORY if file.directory else FILE
-            content = _without_root_keys(backup) if path == ssh_keys.AUTHORIZED_KEYS else file.data
+            content = _without_root_keys(backup) if path == AUTHORIZED_KEYS else file.data
             entries[path] = make_entry(
                 path, kind, content, revision=file.revision, created=file.inode, mtime=file.mtime, writer=file.writer
             )
@@ -75,8 +85,8 @@ def build_tree(backup: Backup) -> StateImage:
     if guests := find_guests(entries):
         added |= dict.fromkeys({"ha", held_guests.FOLDER} - entries.keys())
         added |= dict.fromkeys(map(held_guests.hold_path, guests), held_guests.TEXT)
-    if original := arbiter_credentials(backup):
-        added[credentials.FORMER_PATH] = original.certificate
+    if original := arbiter_account(backup):
+        added[credentials.FORMER_PATH] = original.certificate[: credentials.MAX_BYTES]
     revision, mtime = backup.revision, int(backup.time * 1e9)
     try:
         for path, data in sorted(added.items()):

@@ -13,12 +13,12 @@ from clusterd.setup.backup.archive import Backup
 from transport.io.files import write_durably
 
 
-def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: str) -> int:
+def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: str, signing_key: bytes) -> int:
     """Write an encrypted backup with mode 0600, and return its size in bytes. Raises OSError and Failed.
 
     The file gets its name only after it has been read back, decrypted and unpacked.
     """
-    data, decrypt = encryption.encrypt_for_check(archive.pack(backup), keys, passphrase)
+    data, decrypt = encryption.encrypt_for_check(archive.pack(backup, signing_key), keys, passphrase)
     unchecked = target.with_name(f"{target.name}.unchecked")
     try:
         write_durably(unchecked, data)

@@ -8,7 +8,7 @@ import re
 import socket
 import stat
 import tempfile
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from shlex import quote
 
@@ -33,6 +33,7 @@ CONFIG = Path("/etc/corosync/corosync.conf")
 ORIGINAL = Path("/etc/corosync/corosync.conf.before-import")
 AUTHKEY = Path("/etc/corosync/authkey")
 EDIT = "change the file on all nodes; corosync need not reload it"
+_HOST_PATHS = ("logfile", "keyfile", "state_dir", "watchdog_device")
 _COEFFICIENT_MS = 650
 
 
@@ -160,6 +161,8 @@ def convert_back(current: bytes, original: bytes) -> bytes:
     """
     version = max(version_of(current), version_of(original)) + 1
     changes = _find_changes(current, original)
+    if changes:
+        changes = {path: value for path, value in changes.items() if path.rpartition(".")[2] not in _HOST_PATHS}
     if changes == {}:
         return original
     if changes is not None and all(path.count(".") == 1 for path in changes):
@@ -168,6 +171,11 @@ def convert_back(current: bytes, original: bytes) -> bytes:
             amend.set_key(draft, path, value)
         return with_version(draft.text, version)
     draft, totem = ConfigDraft(current), ConfigDraft(original).root.merged("totem")
+    if new := list_new_paths(current, original):
+        draft = ConfigDraft(_without_keys(current, new))
+        for section, name in (("logging", "logfile"), ("system", "state_dir"), ("resources", "watchdog_device")):
+            if name in new and (value := amend.last_value(ConfigDraft(original).root.merged(section), name)):
+                amend.set_key(draft, f"{section}.{name}", value)
     for at in range(len(draft.sections("nodelist", "node"))):
         draft.unset(draft.sections("nodelist", "node")[at], "identity")
     for name in ("keyfile", "key"):
@@ -184,8 +192,17 @@ def list_new_commands(current: bytes, original: bytes) -> list[str]:
 
     corosync must not get them: it runs them as root, but lesser users can change clusterd's configuration.
     """
+    return _list_new_keys(current, original, lambda name: "exec_" in name)
+
+
+def list_new_paths(current: bytes, original: bytes) -> list[str]:
+    """Return the keys with a new path on the host. corosync must not get them either: it opens them as root."""
+    return _list_new_keys(current, original, lambda name: name.rpartition(".")[2] in _HOST_PATHS)
+
+
+def _list_new_keys(current: bytes, original: bytes, is_wanted: Callable[[str], bool]) -> list[str]:
     new, old = (
-        {(key.name, key.value) for _, key in parse(text, []).walk() if "exec_" in key.name}
+        {(key.name, key.value) for _, key in parse(text, []).walk() if is_wanted(key.name)}
         for text in (current, original)
     )
     return sorted({name for name, _ in new - old})

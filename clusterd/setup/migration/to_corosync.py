@@ -83,19 +83,24 @@ class ToCorosync(HostChangeover):
         if create.cluster_config(self.place) is None:
             return
         original = old_config.ORIGINAL.read_bytes()
-        self._check_added_nodes(original, findings)
+        self._check_nodes(original, findings)
         if text != original:
             findings.warn(
                 f"{old_config.CONFIG} gets the changes since the import; {old_config.ORIGINAL} has the old text"
             )
         for name in old_config.list_new_commands(self.config.text, original):
             findings.warn(f"the heuristic {name} is omitted, because corosync-qdevice would run it as root")
+        for name in old_config.list_new_paths(self.config.text, original):
+            findings.warn(f"the new value of {name} is omitted, because corosync would open that file as root")
         if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.place) is not None:
             with findings.attempt(), Client(self.place.socket, name="clusterctl") as client:
                 old_device.check_way_back(client, self.config, text)
 
-    def _check_added_nodes(self, original: bytes, findings: Findings) -> None:
-        """Refuse nodes that have joined since the import. They have neither corosync's key nor its configuration."""
+    def _check_nodes(self, original: bytes, findings: Findings) -> None:
+        """Refuse nodes that have joined since the import, and warn of those that were removed.
+
+        The former have neither corosync's key nor its configuration. The latter still have the key.
+        """
         names = {node: self.config.name_of(node) for node in self.config.transport.nodes}
         imported = ConfigDraft(old_config.convert(original, {}, names)).sections("nodelist", "node")
         ids = {amend.last_value(one, "nodeid") for one in imported}
@@ -103,6 +108,9 @@ class ToCorosync(HostChangeover):
             if str(node) not in ids:
                 name = names[node]
                 findings.refuse(Conflict(f"{name} has joined since the import", f"run clusterctl leave on {name}"))
+        if removed := sorted(ids - {*map(str, names)}):
+            text = f"corosync's old key becomes valid again, and removed nodes have it: node {', '.join(removed)}"
+            findings.warn(text, "first run corosync-keygen on one node, and copy the new key to the others")
 
     def _check_quorum(self, findings: Findings) -> None:
         """Warn if corosync will wait for the nodes that are switched off."""

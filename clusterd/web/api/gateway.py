@@ -17,6 +17,7 @@ from clusterd.control.requests import Change
 from clusterd.web.api.arguments import check, has_ident
 from clusterd.web.api.refusals import unauthorized
 from clusterd.web.callers import credential_of, token_of
+from clusterd.web.requests import address_of
 from clusterd.web.tree_paths import is_secret
 
 _READING = 30.0  # seconds; a search in the history takes long
@@ -50,7 +51,7 @@ class Gateway(AsyncClient):
 async def connect(path: str, request: Request) -> Gateway:
     """Return a client with the permissions of the request's user. Raises Refusal without a valid credential."""
     try:
-        gateway = Gateway(path, name="clusterd-web", credential=credential_of(request))
+        gateway = Gateway(path, name="clusterd-web", credential=credential_of(request), origin=address_of(request))
         gateway.in_browser = not token_of(request)
         await gateway.connect()
     except Denied as error:
@@ -66,7 +67,9 @@ async def subscribe(
     Return the connection and the daemon's response. Raises ClientError, or Refusal without a valid credential.
     """
     try:
-        connection = await AsyncConnection.open(path, "clusterd-web", DEFAULT_TIMEOUT, credential_of(request))
+        connection = await AsyncConnection.open(
+            path, "clusterd-web", DEFAULT_TIMEOUT, credential_of(request), address_of(request)
+        )
     except Denied as error:
         raise unauthorized(error) from None
     try:

@@ -85,7 +85,7 @@ def _describe_operation(operation: Operation[Any], schemas: Schemas) -> Schema:
     described: Schema = {
         "operationId": operation.name,
         "summary": operation.summary,
-        "x-permission": "admin" if operation.permission == "write" else "viewer",
+        "x-permission": "admin" if operation.permission in ("write", "owner") else "viewer",
         "responses": {"200": _success(operation, schemas), "default": _error()},
     }
     if operation is FS_PUT:

@@ -110,7 +110,7 @@ def _describe(path: str) -> Response:
 
 async def _call(request: Request, cluster: Gateway, target: Target, body: Body) -> Response:
     operation, fixed = target
-    if operation.permission == "write":
+    if operation.permission in ("write", "owner"):
         (await cluster.connect()).check_change({})  # before the body is read
     if operation is FS_CAT:
         return await files.read(request, cluster, fixed["path"])

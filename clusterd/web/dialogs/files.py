@@ -12,11 +12,11 @@ from clusterd.control.responses.files import Entry
 from clusterd.control.responses.status import Status
 from clusterd.web import formats
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
-from clusterd.web.tree_paths import is_secret
+from clusterd.web.tree_paths import normal_path
 
 
 async def make_directory(request: Request, _: AsyncClient, __: Status) -> Dialog:
-    above = request.query_params.get("IN", "").strip("/")
+    above = normal_path(request.query_params.get("IN", ""))
     return Dialog(
         command="fs mkdir",
         title="New directory",
@@ -30,8 +30,8 @@ async def make_directory(request: Request, _: AsyncClient, __: Status) -> Dialog
 
 
 async def move(request: Request, _: AsyncClient, __: Status) -> Dialog:
-    path = request.query_params.get("FROM", "").strip("/")
-    if is_secret(path) or may_contain_private(path):
+    path = normal_path(request.query_params.get("FROM", ""))
+    if may_contain_private(path):
         raise Denied(f"{path or '/'} contains private files, which stay where they are", "use `clusterctl fs mv`")
     return Dialog(
         command="fs mv",
@@ -50,7 +50,7 @@ async def move(request: Request, _: AsyncClient, __: Status) -> Dialog:
 
 
 async def delete(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
-    path = request.query_params.get("PATH", "").strip("/")
+    path = normal_path(request.query_params.get("PATH", ""))
     entry = await cluster.stat(path)
     seen = "" if entry["type"] == "dir" else str(entry["revision"])
     return Dialog(
@@ -74,7 +74,7 @@ async def delete(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
 
 
 async def restore(request: Request, _: AsyncClient, __: Status) -> Dialog:
-    path = request.query_params.get("PATH", "").strip("/")
+    path = normal_path(request.query_params.get("PATH", ""))  # a link must not name a private file for its user
     revision = request.query_params.get("--revision", "")
     return Dialog(
         command="fs restore",

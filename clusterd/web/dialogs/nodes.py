@@ -10,6 +10,7 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Node, Status
 from clusterd.web.absence import silent_since
+from clusterd.web.certificate_clients import find_affected
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from clusterd.web.formats import plain_time
 from clusterd.web.guests import read_guests
@@ -51,7 +52,7 @@ async def remove(request: Request, cluster: AsyncClient, status: Status) -> Dial
         command="delnode",
         title=f"Remove {chosen['name']}" if chosen else "Remove a node",
         text="The node's keys become invalid immediately, so it cannot rejoin by itself. Its files stay in "
-        f"nodes/{chosen['name'] if chosen else 'NAME'}.",
+        f"nodes/{chosen['name'] if chosen else 'NAME'}. All users must log in again afterwards.",
         facts=await _effects(cluster, status, chosen, guests) if chosen else (),
         fields=tuple(fields),
         button="Remove",
@@ -73,7 +74,7 @@ async def _effects(cluster: AsyncClient, status: Status, node: Node, guests: lis
         if guests
         else f"{name} has no guests.",
         *([f"Without {name}, the cluster will be: {verdict}"] if verdict else []),
-        "All nodes get certificates from a new authority. Browsers that trust the present one must import it again.",
+        *await find_affected(cluster, status, name),
     )
 
 

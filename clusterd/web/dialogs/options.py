@@ -103,6 +103,11 @@ async def remove_user(request: Request, _: AsyncClient, __: Status) -> Dialog:
     return _remove("user remove", f"Remove the user {_name(request)}", "This ends all sessions of the user.")
 
 
+async def reset_totp(request: Request, _: AsyncClient, __: Status) -> Dialog:
+    text = "The password alone then logs in. This ends all sessions of the user."
+    return _remove("user reset-totp", f"Remove the second factor of {_name(request)}", text)
+
+
 async def create_token(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="api-token create",
@@ -147,7 +152,8 @@ async def rotate_key(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="key rotate",
         title="Replace the cluster key",
-        text="All nodes change to a new key while they run. Offline nodes receive it when they return.",
+        text="All nodes change to a new key while they run. Offline nodes receive it when they return. "
+        "All users must log in again afterwards.",
         fields=(),
         button="Replace",
         back=BACK,
@@ -161,5 +167,6 @@ async def renew_certificates(_: Request, __: AsyncClient, status: Status) -> Dia
         text="Each node does this by itself, once a day and whenever nodes join or leave.",
         fields=(Field("--force", f"Renew that of {status['node']['name']} even if it is not due", type="checkbox"),),
         button="Renew",
+        confirms=True,
         back=BACK,
     )

@@ -15,6 +15,7 @@ DIALOGS: Final[dict[str, Build]] = {
     "remove-token": options.remove_token,
     "remove-user": options.remove_user,
     "reset-setting": options.reset_setting,
+    "reset-totp": options.reset_totp,
     "rotate-key": options.rotate_key,
     "setting": options.change_setting,
     "user-password": options.change_password,

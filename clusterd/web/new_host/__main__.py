@@ -12,7 +12,6 @@ import contextlib
 import json
 import socket
 import sys
-from asyncio import constants
 
 from clusterd.client import AsyncClient
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -26,21 +25,19 @@ from clusterd.web.changes import Changes
 from clusterd.web.new_host.one_time_link import OneTimeLink
 from clusterd.web.new_host.pages import SetupPages
 from clusterd.web.new_host.root_process import RootProcess
-from clusterd.web.tls import Identity
+from clusterd.web.tls import Identity, report_unraisable
 
 
 async def serve(channel: socket.socket, listening: limits.LimitedSocket) -> None:
     """Serve the page until the root process ends, or the user has left for the cluster's web interface."""
-    vars(constants)["SSL_HANDSHAKE_TIMEOUT"] = limits.HANDSHAKE_TIMEOUT
-    vars(constants)["SSL_SHUTDOWN_TIMEOUT"] = limits.SHUTDOWN_TIMEOUT
     reader, writer = await asyncio.open_connection(sock=channel, limit=MAX_REQUEST * 8)
     start = json.loads(await reader.readline())
-    identity, stop = Identity(), asyncio.Event()
+    identity, stop = Identity(start["names"]), asyncio.Event()
     load_certificate(identity.context, start["certificate"].encode())
     root = RootProcess(reader, writer)
     changes = Changes(AsyncClient(DEFAULT_SOCKET))  # does not connect: only commands notify the page
     pages = SetupPages(start["host"], OneTimeLink(start["once"]), root, changes, stop.set)
-    server = Server(make_app(pages.routes, lambda name: name in start["names"]), identity)
+    server = Server(make_app(pages.routes, identity.is_own_name), identity)
     writer.write(b"\n")  # ready
     tasks = [asyncio.create_task(one) for one in (server.serve([listening]), root.read(), stop.wait())]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -53,6 +50,7 @@ async def serve(channel: socket.socket, listening: limits.LimitedSocket) -> None
 
 def main() -> None:
     configure_logging("warning")
+    sys.unraisablehook = report_unraisable
     to_root, own_port = (socket.socket(fileno=int(descriptor)) for descriptor in sys.argv[1:3])
     asyncio.run(serve(to_root, limits.LimitedSocket(own_port)))
 

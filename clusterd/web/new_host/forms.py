@@ -79,6 +79,7 @@ def read_join(form: Mapping[str, str]) -> Join:
     fields = {
         "member": member,
         "secret": secret,
+        "code": "" if copied.token else "".join(form.get("code", "").split()),
         "fingerprint": form.get("fingerprint", "").strip(),
         "force": "force" in form,
         "links": read_links(form),

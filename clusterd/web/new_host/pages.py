@@ -26,7 +26,7 @@ from clusterd.web.new_host.one_time_link import OneTimeLink
 from clusterd.web.new_host.root_process import RootProcess
 from clusterd.web.pages.login import set_theme
 from clusterd.web.render import render
-from clusterd.web.requests import read_form
+from clusterd.web.requests import MAX_REPEATED, read_form
 from transport.io.failures import log_failure
 from transport.link.events import format_address
 
@@ -96,7 +96,7 @@ class SetupPages:
         """Ask for a click before the link is used, because programs may follow links to preview them."""
         if self._link.is_open_in(request):
             return RedirectResponse("/", 303)
-        once = request.query_params.get("once", "")
+        once = request.query_params.get("once", "")[:MAX_REPEATED]
         if request.method == "GET":
             return self._render(request, "open", once=once)
         response = RedirectResponse("/", 303)
@@ -129,7 +129,7 @@ class SetupPages:
         networks, checks, error = await self._measure(), None, None
         if request.method == "POST":
             form = await read_form(request)
-            self._typed = {name: value for name, value in form.items() if name != "password"}
+            self._typed = {name: value for name, value in form.items() if name not in ("password", "code")}
             self._checked = None
             try:
                 wanted = read_join(form)
@@ -164,7 +164,7 @@ class SetupPages:
         return response
 
     async def _live(self, request: Request) -> Response:
-        return stream(request, self._changes)
+        return stream(self._changes, asyncio.Event().wait)  # this process ends with the setup
 
     # -- commands --------------------------------------------------------------------------------------------
 

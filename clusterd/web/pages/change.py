@@ -11,7 +11,7 @@ from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, ClientError, NotFound
 from clusterd.control.responses.status import Status
-from clusterd.web.callers import credential_of
+from clusterd.web.callers import COOKIE, credential_of
 from clusterd.web.commands import Caller, Commands
 from clusterd.web.dialogs.dialog import Build, Choice, Dialog
 from clusterd.web.measurements import Measurements, NetworkQuality, Targets
@@ -114,6 +114,16 @@ class ChangePages:
         """Return the measured quality of the networks from which the user can choose."""
         choices = [choice for field in dialog.fields for choice in field.choices]
         return await self._measurements.read([choice.targets for choice in choices if choice.targets])
+
+    def show_last_command(self, request: Request) -> Response | None:
+        """Show a command to the browser that has started it, although its session has ended, maybe by this command."""
+        command = self._commands.find_last(request.path_params["id"], request.cookies.get(COOKIE, ""))
+        if command is None or "x-parts" in request.headers:  # an open page loads itself again
+            return None
+        response = render(request, "last_command.html", {"command": command, "status": None})
+        if command.status is None:
+            response.headers["refresh"] = "1"
+        return response
 
     async def load_command(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any] | Response:
         """Show a command, or repeat one whose outcome is unknown under the same operation id."""

@@ -16,7 +16,6 @@ from clusterd.config.datacenter import PATH, find_errors, read_properties, set_p
 from clusterd.control.responses.status import Status
 from clusterd.web.file_text import data_of, ending_of, text_of
 from clusterd.web.links import read_networks
-from clusterd.web.pages.change import caller_of
 from clusterd.web.requests import read_form
 from clusterd.web.saving import Attempt, Draft, save
 
@@ -87,4 +86,4 @@ async def _save(request: Request, cluster: AsyncClient, present: Draft) -> Attem
     draft = Draft(PATH, int(revision), data, form.get("operation_id", "")[:64])
     if errors := find_errors(text):
         return Attempt(False, draft, UsageError("; ".join(errors)))
-    return await save(cluster, draft, await caller_of(request, cluster))
+    return await save(cluster, draft)

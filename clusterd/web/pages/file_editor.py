@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import binascii
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
@@ -21,14 +20,17 @@ from clusterd.client.protocol import WRITE_TIMEOUT
 from clusterd.control.codes import CHANGE_TIMEOUT
 from clusterd.control.responses.status import Status
 from clusterd.reconfig.tree_requests import PATH as CONFIG_PATH
-from clusterd.web.file_text import SHOWN, data_of, ending_of, text_of
-from clusterd.web.pages.change import caller_of
+from clusterd.web.file_text import data_of, ending_of, text_of
+from clusterd.web.requests import MAX_REPEATED
 from clusterd.web.saving import Attempt, Draft, save
 from clusterd.web.tree_paths import describe_place, fs_command, normal_path, tree_path
 from clusterd.web.uploads import Upload, body_limit, read_upload
 
 _LARGE_FORMS = 4
 """Maximum number of forms with files that are handled at the same time. The others wait."""
+_SMALL_FORM = 16 * 1024
+"""Maximum size in bytes of a form that is returned to a caller who has not been identified. The page's script does not
+send a form while the session or the daemon is gone, so it loses no larger text either."""
 
 
 class FileEditor:
@@ -36,7 +38,6 @@ class FileEditor:
 
     def __init__(self) -> None:
         self._users = asyncio.Semaphore(_LARGE_FORMS)
-        self._strangers = asyncio.Semaphore(_LARGE_FORMS)
 
     async def load(self, request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any] | Response:
         if request.method != "POST":
@@ -48,7 +49,7 @@ class FileEditor:
             draft, problem = _draft_of(request, upload)
             if problem is None:
                 limit = CHANGE_TIMEOUT if draft.path == CONFIG_PATH else WRITE_TIMEOUT
-                attempt = await save(cluster, draft, await caller_of(request, cluster), timeout=limit)
+                attempt = await save(cluster, draft, timeout=limit)
             else:
                 attempt = Attempt(False, draft, problem)
         if attempt.saved:
@@ -58,8 +59,7 @@ class FileEditor:
     async def keep(self, request: Request, error: ClientError) -> Mapping[str, Any]:
         """Return the variables for a form that never reached the daemon, for example because the session has ended."""
         if not hasattr(request.state, "upload"):
-            async with self._strangers:
-                request.state.upload = await read_upload(request, body_limit(SHOWN))
+            request.state.upload = await read_upload(request, _SMALL_FORM)
         upload: Upload | None = request.state.upload
         if upload is None:
             raise error
@@ -97,6 +97,8 @@ def _draft_of(request: Request, upload: Upload) -> tuple[Draft, ClientError | No
     name, data = upload.files.get("file", ("", b""))
     if new:
         given = fields.get("name", "").strip("/") or name
+        if len(given) > MAX_REPEATED:
+            raise UsageError("the name is too long")
         try:
             path = normal_path(f"{path}/{given}")
             problem = None if given else UsageError("the new file needs a name")
@@ -118,7 +120,7 @@ def _content_of(fields: Mapping[str, str]) -> bytes:
         return data_of(fields.get("text", ""), fields.get("ending", ""))
     try:
         return base64.b64decode(fields["data"], validate=True)
-    except binascii.Error:
+    except ValueError:
         raise UsageError("the form is not valid") from None
 
 

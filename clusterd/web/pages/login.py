@@ -10,10 +10,11 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, ClientError, Denied, Failed
+from clusterd.control.requests import MAX_CODE
 from clusterd.web.callers import COOKIE, end_session, start_session
-from clusterd.web.commands import Commands
+from clusterd.web.commands import LAST_SECONDS, Commands
 from clusterd.web.render import THEMES, render
-from clusterd.web.requests import address_of, read_form
+from clusterd.web.requests import MAX_REPEATED, address_of, read_form
 
 _YEAR = 365 * 86400
 
@@ -47,7 +48,7 @@ class LoginPage:
 
     async def show(self, request: Request) -> Response:
         query = request.query_params
-        return await self._form(request, query.get("once", ""), query.get("next", "/"))
+        return await self._form(request, query.get("once", "")[:MAX_REPEATED], query.get("next", "/"))
 
     async def log_in(self, request: Request) -> Response:
         """Check a submitted form. Links are used only by a form, because programs may follow links to preview them."""
@@ -56,7 +57,8 @@ class LoginPage:
             fields = await read_form(request)
             once = fields.get("once", "")
             user, secret = ("", once) if once else (fields.get("user", ""), fields.get("password", ""))
-            session = await self._service.log_in(address_of(request), user[:32], secret[:512])
+            code = fields.get("code", "").strip()[:MAX_CODE]
+            session = await self._service.log_in(address_of(request), user[:32], secret[:512], code)
         except ClientError as error:
             return await self._form(request, "", fields.get("next", "/"), error, fields.get("user", ""))
         response = RedirectResponse(local_path(fields.get("next", "")), 303)
@@ -66,27 +68,27 @@ class LoginPage:
     async def log_out(self, request: Request) -> Response:
         """End the session on all nodes. If this fails, delete at least the browser's ticket, and say so.
 
-        Without its session, a running command could not finish its change. So the session then ends with the command.
+        Without its session, a running command could not finish its change. So the command gets LAST_SECONDS for it.
         """
         response: Response = RedirectResponse("/login", 303)
         ticket = request.cookies.get(COOKIE, "")
         try:
             if running := self._commands.running_in(ticket):
-                task = asyncio.create_task(self._end_after(running, ticket))
+                task = asyncio.create_task(self._end_after(running, ticket, address_of(request)))
                 self._ending.add(task)
                 task.add_done_callback(self._ending.discard)
             elif ticket:
-                await self._service.end_session(ticket)
+                await self._service.end_session(ticket, address_of(request))
         except ClientError as error:
             text = "this browser is logged out, but the session could not be ended and expires within two hours"
             response = await self._form(request, "", "/", Failed(f"{text}: {error.message}"))
         end_session(response)
         return response
 
-    async def _end_after(self, running: Collection[asyncio.Task[None]], ticket: str) -> None:
-        await asyncio.wait(running)
+    async def _end_after(self, running: Collection[asyncio.Task[None]], ticket: str, address: str) -> None:
+        await asyncio.wait(running, timeout=LAST_SECONDS)
         with contextlib.suppress(ClientError):  # then it expires
-            await self._service.end_session(ticket)
+            await self._service.end_session(ticket, address)
 
     async def _form(
         self, request: Request, once: str, wanted: str, error: ClientError | None = None, user: str = ""
@@ -102,4 +104,5 @@ class LoginPage:
 
 def local_path(path: str) -> str:
     """Return the path if it is one of our pages, else that of the first page. `//host` would be another website."""
-    return path if path.startswith("/") and not path.startswith(("//", "/\\")) else "/"
+    is_ours = path.startswith("/") and not path.startswith(("//", "/\\"))
+    return path if is_ours and len(path) <= MAX_REPEATED else "/"

@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
 from starlette.requests import Request
 
-from clusterd.admission.web_users import TOKEN_USES, decode_token_uses
 from clusterd.client import AsyncClient, ClientError, NotFound
 from clusterd.config.parser import ConfigError
 from clusterd.control.responses.status import Status
-from clusterd.handlers.certificate_paths import AUTHORITY, certificate_path
+from clusterd.handlers.certificate_paths import AUTHORITY, certificate_path, own_certificate_path
 from clusterd.host.tls import certificate_end
+from clusterd.web.certificate_clients import find_own, read_token_uses
 from clusterd.web.commands import Caller, Commands
 from clusterd.web.pages.change import caller_of
 from clusterd.web.settings import SettingValue, read_settings
@@ -34,7 +33,7 @@ class OptionsPage:
         return {
             "settings": await _read_settings(cluster, status),
             "accounts": accounts,
-            "token_uses": await _read_token_uses(cluster, status) if accounts else {},
+            "token_uses": await read_token_uses(cluster, status) if accounts else {},
             "refreshed": refreshed,
             "certificates": [] if refreshed else await _read_certificates(cluster, status),
         }
@@ -58,20 +57,11 @@ async def _read_settings(cluster: AsyncClient, status: Status) -> tuple[SettingV
         return ()
 
 
-async def _read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, float]:
-    """Return API token -> Unix time of its last use on any node since the nodes have started."""
-    uses: dict[str, float] = {}
-    for node in status["nodes"]:
-        with suppress(NotFound):
-            found = decode_token_uses((await cluster.value(TOKEN_USES, node["name"]))["data"])
-            uses |= {name: max(then, uses.get(name, 0.0)) for name, then in found.items()}
-    return uses
-
-
 async def _read_certificates(cluster: AsyncClient, status: Status) -> list[tuple[str, float | None]]:
     """Return the owner of each certificate and the Unix time of its end, None if there is no valid one."""
     paths = {"The cluster's authority": AUTHORITY}
     paths |= {node["name"]: certificate_path(node["name"]) for node in status["nodes"]}
+    paths |= {f"{name} (own certificate)": own_certificate_path(name) for name in await find_own(cluster, status)}
     return [(name, await _end_of(cluster, path)) for name, path in paths.items()]
 
 

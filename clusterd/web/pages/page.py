@@ -20,7 +20,9 @@ from clusterd.control.responses.status import Status
 from clusterd.host.extensions import read_full_status
 from clusterd.web.callers import COOKIE, Callers, start_session
 from clusterd.web.joining import HTTP_STATUS
+from clusterd.web.pages.login import local_path
 from clusterd.web.render import render
+from clusterd.web.requests import MAX_REPEATED
 
 Load = Callable[[Request, AsyncClient, Status], Awaitable[Mapping[str, Any] | Response]]
 """Returns the variables of a page's template, or another response such as a redirection.
@@ -28,9 +30,10 @@ Load = Callable[[Request, AsyncClient, Status], Awaitable[Mapping[str, Any] | Re
 The client has the permissions of the page's user."""
 Keep = Callable[[Request, ClientError], Awaitable[Mapping[str, Any]]]
 """Returns the variables of a page's template if a submitted form has failed, so that nothing that was typed is lost."""
+LoggedOut = Callable[[Request], Response | None]
+"""Returns what a user whose session has ended can still see, or None."""
 RENEW_AFTER = 15.0
-"""Age in seconds at which a session ticket is replaced, so that a session in use does not end. It is shorter than the
-time for which the old cluster key remains valid after a rotation, because the key signs the tickets."""
+"""Age in seconds at which a session ticket is replaced, so that a session in use does not end."""
 
 
 class Page:
@@ -39,16 +42,24 @@ class Page:
     service: a client with the permissions of the web service.
     template: file in clusterd/web/templates.
     keep:    if None, an error replaces the page, even if a form was submitted.
+    logged_out: if None, a user without a session is sent to the login page.
     """
 
     def __init__(
-        self, callers: Callers, service: AsyncClient, template: str, load: Load, keep: Keep | None = None
+        self,
+        callers: Callers,
+        service: AsyncClient,
+        template: str,
+        load: Load,
+        keep: Keep | None = None,
+        logged_out: LoggedOut | None = None,
     ) -> None:
         self._callers = callers
         self._service = service
         self._template = template
         self._load = load
         self._keep = keep
+        self._logged_out = logged_out
 
     async def show(self, request: Request) -> Response:
         user = ""
@@ -70,11 +81,15 @@ class Page:
     async def _explain(self, request: Request, error: ClientError, user: str) -> Response:
         """Return the response to a request that has failed. user: "" if the daemon has not identified them."""
         code, frame = HTTP_STATUS.get(error.code, 500), {"status": None, "user": "", "may_change": True}
+        if not user and len(str(request.url)) > MAX_REPEATED:
+            return (
+                _log_in_first(request, error) if isinstance(error, Denied) else PlainTextResponse(error.message, code)
+            )
         if self._keep is not None and request.method == "POST":
             with contextlib.suppress(ClientError):  # the form is not valid
                 return render(request, self._template, {**frame, **await self._keep(request, error)}, code)
         if isinstance(error, Denied) and not user:
-            return _log_in_first(request, error)
+            return (self._logged_out and self._logged_out(request)) or _log_in_first(request, error)
         return render(request, "error.html", {**frame, "error": error}, code)
 
     async def _renew_session(self, request: Request, response: Response) -> None:
@@ -89,5 +104,5 @@ def _log_in_first(request: Request, error: Denied) -> Response:
     """Send the browser to the login page, and from there back to this page."""
     if "x-parts" in request.headers:  # an open page, whose script then loads the login page
         return PlainTextResponse(error.message, 401)
-    wanted = request.url.path + (f"?{request.url.query}" if request.url.query else "")
+    wanted = local_path(request.url.path + (f"?{request.url.query}" if request.url.query else ""))
     return RedirectResponse("/login" if wanted == "/" else f"/login?next={quote(wanted)}", 303)

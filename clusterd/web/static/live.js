@@ -67,8 +67,8 @@ function showLive(live) {
 }
 
 function onMessage(message) {
-  if (message.live) refresh();
-  else showLive(false);
+  if (!message.live) showLive(false);
+  refresh();  // the stream also ends with the session
 }
 
 function follow() {
@@ -82,7 +82,7 @@ function follow() {
   const connect = () => {
     source = new EventSource("/live");
     source.onmessage = () => refresh();
-    source.onerror = () => showLive(false);
+    source.onerror = () => onMessage({live: false});
   };
   document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));
   connect();
@@ -112,11 +112,35 @@ for (const form of document.querySelectorAll("form[data-preview]")) {
   });
 }
 
+// Return why the server could not identify the user now, or "".
+async function findObstacle() {
+  const status = await fetch(location.href, {headers: {"X-Parts": ""}}).then((response) => response.status, () => 503);
+  if (status === 401) return "your session has ended. Log in in another tab, then save again.";
+  return status === 503 ? "this node does not answer. Save again when it is back." : "";
+}
+
+function showNotSaved(form, reason) {
+  const note = form.querySelector(".error") ?? form.appendChild(document.createElement("p"));
+  note.className = "error";
+  note.setAttribute("role", "alert");
+  note.textContent = `Not saved: ${reason}`;
+  note.scrollIntoView({block: "nearest"});
+  delete form.dataset.sent;
+}
+
 // Asks before the user leaves a page with a text that has not been saved.
 for (const form of document.querySelectorAll("form[data-typed]")) {
   const before = String(new URLSearchParams(new FormData(form)));
   let sending = false;
-  form.addEventListener("submit", () => (sending = true));
+  form.addEventListener("submit", async (event) => {
+    if (form.enctype !== "multipart/form-data") return void (sending = true);
+    event.preventDefault();  // the server returns only a small form to a user whom it cannot identify
+    if (form.dataset.sent) return;
+    const obstacle = await findObstacle();
+    sending = !obstacle;
+    if (sending) form.submit();
+    else showNotSaved(form, obstacle);
+  });
   addEventListener("beforeunload", (event) => {
     if (!sending && String(new URLSearchParams(new FormData(form))) !== before) event.preventDefault();
   });

@@ -6,30 +6,43 @@ import random
 
 import pytest
 
-from cfs.node_status.cluster_log import MAX_BYTES, MAX_TEXT, ClusterLog, ClusterLogEntry, NodeLog
+from cfs.node_status.cluster_log import MAX_TEXT, ClusterLog, ClusterLogEntry, NodeLog
 from cfs.node_status.log_filter import LogFilter
+from cfs.node_status.log_shares import LONG_ENTRIES, USER_OTHERS
 from transport.errors import BadArgument, WireError
 
 SECOND = 1_000_000
 
 
-def entry(number: int, size: int) -> tuple[int, bytes]:
-    return number, ClusterLogEntry(number, number, 1, 6, "u", "t", "x" * size).encode()
+def entry(number: int, size: int, user: str = "u", tag: str = "t") -> tuple[int, bytes]:
+    return number, ClusterLogEntry(number, number, 1, 6, user, tag, "x" * size).encode()
 
 
 def test_order_of_arrival_does_not_matter() -> None:
-    """The same entries produce the same log in any order, even if not all of them fit."""
+    """The same entries produce the same log in any order, even if not all of them fit and dropped ones return."""
     chance = random.Random(1)
-    entries = [entry(number, chance.choice((10, 2000, 4000))) for number in range(1, 200)]
+    entries = [entry(number, 600, str(int(chance.expovariate(0.05)))) for number in range(1, 200)]
+    entries += [entry(number, 10) for number in range(200, 330)]
     kept = set()
-    for _ in range(20):
+    for _ in range(10):
         ring = NodeLog(1)
         chance.shuffle(entries)
-        for number, data in entries + entries[:20]:
+        for number, data in entries:
             ring.add(number, data)
-        assert ring.size <= MAX_BYTES
-        kept.add((ring.digest, ring.floor, tuple(ring.newest(0, lambda _: True))))
-    assert len(kept) == 1
+        assert not any(ring.add(number, data) for number, data in entries)
+        kept.add((ring.digest, ring.size, tuple(ring.newest(0, lambda _: True))))
+    assert len(kept) == 1 and len(kept.pop()[2]) == LONG_ENTRIES + USER_OTHERS
+
+
+@pytest.mark.parametrize("user, tag", [("eve", "clusterd"), ("eve", "note/{}"), ("eve{}", "t"), ("root@pam", "t")])
+def test_a_flood_does_not_displace_other_entries(user: str, tag: str) -> None:
+    """A flood under many names can displace entries of users, but not those of root and the daemon."""
+    log, users = NodeLog(1), ["root@pam"] + ["anna"] * (user != "eve{}")
+    others = [entry(number, 10, users[number % len(users)], "clusterd") for number in range(1, 200)]
+    for number, data in others + [entry(n, 10, user.format(n), tag.format(n)) for n in range(200, 1900)]:
+        log.add(number, data)
+    kept = {number for number, _, _ in log.newest(0, lambda _: True)}
+    assert {1899, *range(1, 200)} <= kept and len(kept) < 1899
 
 
 def test_clock_set_back_does_not_hide_new_entries() -> None:

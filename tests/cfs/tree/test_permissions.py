@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cfs.node_status.change_counters import OBSERVED_FILES
 from cfs.tree.permissions import Caller, after_private, is_private, may_change, may_list, may_read, mode_bits
 
 
@@ -28,7 +29,7 @@ from cfs.tree.permissions import Caller, after_private, is_private, may_change, 
 def test_modes(path: str, directory: bool, writable: bool, bits: int) -> None:
     """Modes are 0755 and 0640, or 0700 and 0600 if private; in a read-only store, only the root directory has write
     bits."""
-    assert mode_bits(path, directory, writable) == bits
+    assert mode_bits(path, directory, writable, Caller.PROXY) == bits
 
 
 @pytest.mark.parametrize("path", ["private", "a/priv", "nodes/priv", "nodes/n1/private", "xpriv/f", "nodes/n1/a/priv"])
@@ -43,21 +44,29 @@ def test_public_paths(path: str) -> None:
         (Caller.ADMIN, "priv/f", True, True, True),
         (Caller.GROUP, "priv/f", False, False, False),
         (Caller.GROUP, "a/f", True, True, True),
+        (Caller.GROUP, "nodes/n1/pve-ssl.key.tmp.7", False, False, False),
+        (Caller.VIEWER, "pve-www.key", False, False, False),
+        (Caller.GROUP | Caller.PROXY, "nodes/n1/pve-ssl.key", True, True, False),
+        (Caller.GROUP | Caller.PROXY, "priv/f", False, False, False),
         (Caller.OTHER, "a/f", True, False, False),
         (Caller.OTHER, "nodes/n1/priv", False, False, False),
     ],
 )
 def test_access_by_caller(caller: Caller, path: str, listed: bool, read: bool, changed: bool) -> None:
-    """Root can do everything. The group can use everything that is not private, and other users can only list it."""
+    """Root can do everything. The group can change ordinary files, and other users can only list them."""
     assert (may_list(caller, path), may_read(caller, path), may_change(caller, path)) == (listed, read, changed)
 
 
-@pytest.mark.parametrize("path", ["", "nodes", "nodes/n1"])
-def test_group_cannot_delete_private_entries_recursively(path: str) -> None:
-    """Only root can delete a directory that may contain a private one."""
-    assert not may_change(Caller.GROUP, path, recursive=True)
-    assert may_change(Caller.GROUP, "nodes/n1/qemu-server", recursive=True)
-    assert may_change(Caller.ADMIN, path, recursive=True)
+def test_the_group_cannot_change_reserved_paths() -> None:
+    """They include the directories above reserved files, and the temporary files that will replace them."""
+    above = "", "nodes", "nodes/n1", "ha", "clusterd/new"
+    temporary = "user.cfg.tmp.77", "user.cfg~", ".user.cfg.Ab3dE9", "sedAb3dE9", "corosync.conf.new", "a\n.cfg/b"
+    assert [path for path in (*above, *temporary, *OBSERVED_FILES) if may_change(Caller.GROUP, path)] == []
+
+
+def test_the_group_can_change_paths_that_resemble_reserved_ones() -> None:
+    ordinary = "notes", "app.conf", "app/user.cfg", "app/nodes/n1/a.key", "hardware", "nodes2", "a.cfgs", "app/.hidden"
+    assert [path for path in ordinary if not may_change(Caller.GROUP, path)] == []
 
 
 @pytest.mark.parametrize("path", ["priv", "priv/x/y", "nodes/n1/priv", "nodes/n1/priv/x"])

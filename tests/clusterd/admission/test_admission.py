@@ -11,20 +11,24 @@ from typing import Any
 import pytest
 
 from cfs.errors import Conflict, NoSpace, NoSuchEntry
+from cfs.node_status.service import ValueChanged
 from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
-from clusterd.admission import password, tokens
+from clusterd.admission import known_addresses, password, tokens
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER, LEAVING_FOLDER, Admission, Busy, NotAdmitted
 from clusterd.admission.checks import DEVICE_LEVEL
+from clusterd.admission.guesses import FREE_ADDRESSES, KEY, Guesses
 from clusterd.admission.member_query import StatusValues
-from clusterd.admission.password_check import KEY, PasswordCheck
-from clusterd.admission.rate_limit import FAILURES, FREE_FAILURES, MAX_WAIT
+from clusterd.admission.password_check import PasswordCheck
+from clusterd.admission.rate_limit import FAILURES, FREE_FAILURES, MAX_WAIT, short_digest
+from clusterd.admission.used_codes import UsedCodes
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests import JoiningHost, Part
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
+from clusterd.handlers import running_version
 from clusterd.handlers.tree_operations import operation_of
 from quorum.device.credentials import PATH
 from tests.clusterd.config.samples import three
@@ -41,6 +45,7 @@ class Cluster:
 
     version = "0.1.0"
     cluster_key = b"k" * 256
+    is_key_exposed = False
     removed: frozenset[int] = frozenset()
     online = frozenset({1, 2, 3})
     first = True
@@ -53,6 +58,10 @@ class Cluster:
         self.against: list[str] = []
         self.log: list[str] = []
         self._index = 0
+
+    @property
+    def revision(self) -> int:
+        return self.state.revision
 
     def objections(self, text: bytes) -> list[str]:
         assert load_config(text, NodeSelector(node="n1")).config_version == self.config.config_version + 1
@@ -99,6 +108,7 @@ class World:
         self.now = 0.0
         self.guesses = 0
         self.values: dict[int, dict[str, bytes]] = {}  # node -> its status values
+        self.checks: dict[int, PasswordCheck] = {}
         self.admission = self.another_member()
 
     def another_member(self) -> Admission:
@@ -107,12 +117,33 @@ class World:
 
     def password_check(self) -> PasswordCheck:
         """Return the password check of another node."""
-        return PasswordCheck(self.status_values(), lambda: self.now, lambda: NOW + self.now, self.cluster.write_log)
+        values = self.status_values()
+
+        def set_value(key: str, data: bytes) -> None:
+            self.values[values.me][key] = data
+            for other in self.checks.values():
+                values.loop.call_soon(other.used.on_value_changed, ValueChanged(values.me, key))
+
+        check = self.checks[values.me] = PasswordCheck(
+            Guesses(values, lambda: NOW + self.now),
+            known_addresses.KnownAddresses(values, lambda _: None),
+            UsedCodes(replace(values, set_value=set_value), lambda _, done: done()),
+            lambda: self.now,
+            lambda: NOW + self.now,
+            self.cluster.write_log,
+        )
+        check.used.publish()
+        return check
+
+    def publish(self) -> None:
+        """Publish what the daemons publish once a minute."""
+        for node, check in self.checks.items():
+            self.values[node] |= {KEY: check.guesses.encode(), known_addresses.KEY: check.known.encode()}
 
     def status_values(self) -> StatusValues:
         """Return another node's access to the status values. All nodes see those of the others."""
         me = len(self.values) + 1
-        self.values[me] = {}
+        self.values[me] = {running_version.KEY: b"{}"}
         return StatusValues(
             asyncio.get_running_loop(),
             me,
@@ -172,6 +203,7 @@ async def guess(world: World, members: list[Admission], count: int) -> int:
     )
     world.guesses += count
     errors = await asyncio.gather(*tries, return_exceptions=True)
+    world.publish()
     assert all(isinstance(one, NotAdmitted) for one in errors), errors
     return sum(str(one).startswith("wrong password") for one in errors)
 
@@ -181,11 +213,11 @@ async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, m
     await world.put(password.PATH, password.password_file("right"))
     monkeypatch.setattr(password, "matches", lambda secret, _: secret == "right")
     members = [world.admission, *(world.another_member() for _ in range(2))]
-    assert FREE_FAILURES <= await guess(world, members, 300) <= FREE_FAILURES + len(members)
+    assert FREE_ADDRESSES <= await guess(world, members, 100) <= FREE_ADDRESSES * len(members)
     tested = 0
-    for _ in range(24 * 6):
+    for _ in range(23 * 6):
         world.now += 600.0
-        tested += await guess(world, members, 12)
+        tested += await guess(world, members, 3)
     assert tested <= 40 * len(members)  # in a day
     with pytest.raises(
         NotAdmitted, match=r"too many wrong passwords in this cluster: wait \d+ s, or use a one-time token"
@@ -195,24 +227,25 @@ async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, m
     assert (await world.admission.check("10.0.0.4", TOKEN, HP4))["problems"] == []
     world.now += MAX_WAIT
     assert (await world.another_member().check("10.0.0.4", "right", HP4))["problems"] == []
-    assert len(world.cluster.log) == 1 and world.cluster.log[0].startswith("10 wrong passwords, the last from")
+    assert 1 <= len(world.cluster.log) <= len(members) and "from 10 addresses, the last" in world.cluster.log[0]
 
 
 async def test_a_repeated_wrong_password_counts_once(world: World):
-    """A host that keeps sending an old password does not make the others wait."""
+    """A host that keeps sending an old password does not make others at its address wait."""
     await world.put(password.PATH, password.password_file("right"))
     for _ in range(5 * FREE_FAILURES):
         world.now += 61.0
         with pytest.raises(NotAdmitted, match="wrong password"):
             await world.admission.check("10.0.0.66", "the old one", HP4)
-    assert (await world.admission.check("10.0.0.4", "right", HP4))["problems"] == []
+    assert (await world.admission.check("10.0.0.66", "right", HP4))["problems"] == []
 
 
-@pytest.mark.parametrize("file", [b"[", b'{"failures": 99, "time": 4e9}', b'{"failures": 99, "time": "nan"}'])
-async def test_a_damaged_count_locks_nobody_out(world: World, file: bytes):
+@pytest.mark.parametrize("count", [[], "x", [99, 4e9], [99, "nan"], [99, "-inf"]])
+async def test_a_damaged_count_locks_nobody_out(world: World, count: Any):
     """A damaged count, or one from a clock that was ahead, is ignored."""
     await world.put(password.PATH, password.password_file("right"))
-    world.values[99] = {KEY: file}
+    rows = {short_digest(f"10.0.0.{number}"): count for number in range(30)}
+    world.values[99] = {KEY: json.dumps({"addresses": rows, "known": {}, "codes": {}}).encode()}
     assert (await world.admission.check("10.0.0.4", "right", HP4))["problems"] == []
 
 
@@ -354,13 +387,16 @@ async def test_joins_and_leaves_are_in_the_cluster_log(world: World):
     await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET, by="alice")
     await world.admission.cancel_join("hp4", TICKET)
     await world.put(f"{LEAVING_FOLDER}/n9", b'{"node": 9, "by": "bob from 10.1.1.1"}')
+    world.cluster.removed = frozenset({9})
+    await world.put(f"{LEAVING_FOLDER}/never", b'{"node": 8, "by": "bob"}')
+    await world.put(f"{LEAVING_FOLDER}/twice", b'{"node": 9, "by": "bob"}')
     await world.put(f"{LEAVING_FOLDER}/n2", b'{"node": 2, "by": "bob"}')
     await world.admission.remove_unfinished_joins()
     await world.admission.remove_unfinished_joins()
     assert world.cluster.log == [
-        "hp4 (id 4) added from 10.0.0.4 with a one-time token by alice",
+        "hp4 (id 4) added from 10.0.0.4 with a one-time token; the host reports the user alice",
         "hp4 (id 4) removed: the host cancelled its join",
-        "n9 (id 9) left the cluster; requested by bob from 10.1.1.1",
+        "n9 (id 9) left the cluster; the host reports the user bob from 10.1.1.1",
     ]
 
 
@@ -379,7 +415,50 @@ async def test_a_join_can_be_cancelled_after_all_tokens_were_revoked(world: Worl
     await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
     await world.cluster.change({}, [Part(op="rm", path=tokens.FOLDER, recursive=True)])
     assert (await world.admission.cancel_join("hp4", TICKET))["stays"] is False
-    assert not world.there(f"{JOINING_FOLDER}/hp4")
+    assert not world.there(f"{JOINING_FOLDER}/hp4") and not world.there(tokens.token_path(TOKEN))
+
+
+def remove_node(world: World, node: int) -> None:
+    text = amend.next_version(world.cluster.config.text, lambda draft: amend.remove_node(draft, node))
+    world.cluster.config = load_config(text, NodeSelector(node="n1"))
+    world.admission.on_config_applied()
+
+
+async def test_the_removal_of_a_node_revokes_the_tokens_before_their_files_are_deleted(world: World):
+    remove_node(world, 3)
+    with pytest.raises(NotAdmitted):
+        await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
+    await world.put(tokens.token_path(TOKEN), tokens.token_file(NOW + 600, "root"))
+    assert (await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET))["nodeid"]
+
+
+@pytest.mark.parametrize("event", ["expired", "revoked", "joined", "joined and removed"])
+async def test_a_join_record_does_not_keep_a_token_alive(world: World, event: str):
+    await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
+    if event == "expired":
+        world.now += 600
+    elif event == "revoked":
+        await world.cluster.change({}, [Part(op="rm", path=tokens.FOLDER, recursive=True)])
+    else:
+        world.cluster.vote(4)
+        world.admission.on_config_applied()
+    if event == "joined and removed":
+        remove_node(world, 4)
+    with pytest.raises(NotAdmitted):
+        await world.admission.check("10.0.0.4", TOKEN, HP4)
+    await world.admission.cancel_join("hp4", TICKET)
+    assert not world.there(tokens.token_path(TOKEN))
+
+
+async def test_a_planted_join_record_writes_no_file(world: World):
+    """Otherwise, a node could add an API token a minute after its removal."""
+    token = {"path": "priv/planted", "data": "x"}
+    record = {"identity": "", "nodeid": 9, "ticket": "", "token": token}
+    await world.put(f"{JOINING_FOLDER}/hp9", json.dumps(record).encode())
+    await world.put(tokens.used_path("priv/planted"), tokens.token_file(NOW + 600, "root"))
+    for world.now in (0.0, JOIN_DEADLINE):
+        await world.admission.remove_unfinished_joins()
+    assert not world.there(f"{JOINING_FOLDER}/hp9") and not world.there("priv/planted")
 
 
 async def test_an_interrupted_join_can_be_repeated_with_the_same_token(world: World):

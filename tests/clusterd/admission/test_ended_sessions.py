@@ -12,7 +12,7 @@ from cfs.node_status.service import ValueChanged
 from cfs.node_status.values import MAX_VALUE
 from clusterd.admission.ended_sessions import KEY, MAX_LISTED, EndedSessions
 from clusterd.admission.member_query import StatusValues
-from clusterd.admission.sessions import LIFETIME
+from clusterd.admission.sessions import MAX_AGE
 
 NOW = 1_800_000_000
 
@@ -118,7 +118,7 @@ async def test_the_list_fits_into_a_status_value(cluster: Cluster):
 
 async def test_expired_sessions_are_forgotten(cluster: Cluster):
     cluster.nodes[1].end("anna", session(0))
-    cluster.now += LIFETIME + 1000
+    cluster.now += MAX_AGE + 1000
     cluster.nodes[1].end("bob", session(1))
     assert list(json.loads(cluster.disks[1])) == ["bob"]
 

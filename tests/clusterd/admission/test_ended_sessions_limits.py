@@ -9,7 +9,7 @@ import pytest
 from cfs.node_status.service import ValueChanged
 from clusterd.admission import ended_sessions
 from clusterd.admission.ended_sessions import KEY, MAX_LISTED
-from clusterd.admission.sessions import LIFETIME
+from clusterd.admission.sessions import MAX_AGE
 from tests.clusterd.admission.test_ended_sessions import NOW, Cluster, session
 
 
@@ -30,14 +30,14 @@ async def test_a_session_stays_ended_until_its_last_ticket_has_expired(cluster: 
     for start in reversed(range(logouts)):
         cluster.now += 600
         cluster.nodes[1].end("anna", session(start))
-    cluster.now += LIFETIME + 60
+    cluster.now += MAX_AGE + 60
     assert cluster.start(1).has_ended("anna", session(0))
 
 
 async def test_an_earlier_logout_on_another_node_does_not_shorten_the_time(cluster: Cluster):
     cluster.nodes[1].end("anna", session(0))
-    receive(cluster, {"anna": {session(0): NOW - LIFETIME}})
-    cluster.now += LIFETIME
+    receive(cluster, {"anna": {session(0): NOW - MAX_AGE}})
+    cluster.now += MAX_AGE
     assert cluster.start(1).has_ended("anna", session(0))
 
 

@@ -14,14 +14,12 @@ from cfs.node_status.values import MAX_VALUE
 from clusterd.admission import password, web_users
 from clusterd.admission.ended_sessions import EndedSessions
 from clusterd.admission.login import LINK_LIFETIME, MAX_TOKEN_USES, Login
-from clusterd.admission.node_adapter import NodeCluster
 from clusterd.admission.password_check import NotAdmitted
 from clusterd.admission.sessions import LIFETIME
 from clusterd.admission.web_users import ApiToken, new_secret, secret_digest, token_path, user_file, user_path
 from clusterd.control.server.credentials import WebUser
 from tests.clusterd.admission.test_admission import NOW, World
 from transport.errors import Refused
-from transport.security.keyring import Keyring
 
 PASSWORD = "copper-kettle-41"
 
@@ -31,8 +29,6 @@ class LoginWorld(World):
 
     def __init__(self) -> None:
         super().__init__()
-        self.keys = [b"k" * 32]
-        self.cluster.cluster_keys = lambda: self.keys
         self.login = self.another_node()
 
     def another_node(self) -> Login:
@@ -90,7 +86,7 @@ async def test_a_named_user_has_their_own_role(world: LoginWorld):
 async def test_a_wrong_password_is_refused_without_saying_which_part_is_wrong(
     world: LoginWorld, user: str, secret: str
 ):
-    with pytest.raises(NotAdmitted, match=r"^wrong user name or password$"):
+    with pytest.raises(NotAdmitted, match=r"^wrong user name or password, or a code is missing$"):
         await world.login.log_in("10.0.0.9", user, secret)
 
 
@@ -117,15 +113,6 @@ async def test_a_renewed_ticket_lasts_longer(world: LoginWorld):
     assert world.login.identify(renewed) is not None
     with pytest.raises(NotAdmitted, match="log in again"):
         world.login.renew(ticket)
-
-
-async def test_sessions_survive_a_rotation_of_the_cluster_key(world: LoginWorld):
-    """The old key is still on the nodes, as a retired one."""
-    ticket = (await world.login.log_in("10.0.0.9", "admin", PASSWORD))["ticket"]
-    world.keys.insert(0, b"n" * 32)
-    assert world.login.identify(ticket) is not None
-    world.keys.pop()
-    assert world.login.identify(ticket) is None
 
 
 async def test_a_link_logs_in_one_browser_for_ten_minutes(world: LoginWorld):
@@ -169,17 +156,6 @@ async def test_a_token_with_a_damaged_field_identifies_nobody(world: LoginWorld,
     token = ApiToken(secret_digest("x"), "viewer", "root", NOW, None)
     await world.put(token_path("grafana"), json.dumps({**token._asdict(), **field}).encode())
     assert world.login.identify("grafana:x") is None
-
-
-def test_a_retired_cluster_key_signs_no_sessions():
-    """A removed node still has it."""
-    keyring = Keyring(1, b"1" * 32)
-    keyring.add(2, b"2" * 32)
-    keyring.use(2)
-    cluster = NodeCluster(None, None, None, keyring)  # type: ignore[arg-type]
-    assert list(cluster.cluster_keys()) == [b"2" * 32, b"1" * 32]
-    keyring.drop(1)
-    assert list(cluster.cluster_keys()) == [b"2" * 32]
 
 
 async def test_a_password_that_changes_during_a_login_logs_in_nobody(
@@ -252,7 +228,7 @@ async def test_a_logout_ends_all_tickets_of_the_session_and_no_other_one(world: 
 
 async def test_a_ticket_of_the_previous_version_is_valid_and_can_end(world: LoginWorld):
     name = f"admin:{int(NOW):x}:"
-    own = hmac.digest(world.keys[0], b"clusterd web sessions", "sha256")
+    own = hmac.digest(world.cluster.cluster_key, b"clusterd web sessions", "sha256")
     file = hashlib.sha256(password_file_of(world)).digest()
     ticket = name + base64.urlsafe_b64encode(hmac.digest(own, name.encode() + file, "sha256")[:18]).decode()
     assert world.login.identify(ticket) == WebUser("admin", "admin")

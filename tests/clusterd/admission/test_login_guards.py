@@ -10,8 +10,9 @@ import pytest
 
 from cfs.node_status.service import ValueChanged
 from clusterd.admission import ended_sessions, password, web_users
+from clusterd.admission.guesses import FREE_ADDRESSES
 from clusterd.admission.login import LINK_LIFETIME
-from clusterd.admission.password_check import KEY, NotAdmitted
+from clusterd.admission.password_check import NotAdmitted
 from clusterd.admission.rate_limit import (
     FAILURES,
     FREE_FAILURES,
@@ -19,7 +20,7 @@ from clusterd.admission.rate_limit import (
     MAX_WAIT,
     WINDOW,
     Attempts,
-    ClusterFailures,
+    Failures,
     counted_address,
     counted_network,
 )
@@ -87,7 +88,7 @@ async def test_a_logout_ends_the_session_on_other_nodes(world: LoginWorld):
 @pytest.mark.parametrize("age, valid", [(-3600, False), (-30, True), (LIFETIME - 1, True), (LIFETIME, False)])
 def test_a_ticket_may_come_from_a_clock_that_is_only_slightly_ahead(age: float, valid: bool):
     ticket = Ticket.parse(issue_ticket("anna", b"key", b"file", NOW))
-    assert ticket is not None and ticket.is_valid([b"key"], b"file", NOW + age) is valid
+    assert ticket is not None and ticket.is_valid(b"key", b"file", NOW + age) is valid
 
 
 @pytest.mark.parametrize("text", ["a:1", "a:1:1:x", "a:1:1-z:x", f"a:1:1-{0:016x}:x:y", "a::x", f"a:{1:020x}:x"])
@@ -105,16 +106,9 @@ async def test_a_new_role_ends_the_users_sessions(world: LoginWorld):
 
 
 async def test_a_removed_user_has_no_session_not_even_one_signed_for_a_missing_file(world: LoginWorld):
-    tickets = [await log_in(world), issue_ticket("anna", world.keys[0], b"", NOW)]
+    tickets = [await log_in(world), issue_ticket("anna", world.cluster.cluster_key, b"", NOW)]
     await world.cluster.change({}, [Part(op="rm", path=user_path("anna"))])
     assert [world.login.identify(ticket) for ticket in tickets] == [None, None]
-
-
-async def test_a_login_is_signed_with_the_current_key(world: LoginWorld):
-    world.keys.append(b"an older key")
-    ticket = await log_in(world)
-    world.keys.pop()
-    assert world.login.identify(ticket) is not None
 
 
 @pytest.mark.parametrize("user, role", [("admin", "admin"), ("anna", "viewer")])
@@ -128,7 +122,7 @@ async def test_a_name_cannot_lead_to_a_file_in_another_folder(world: LoginWorld)
     await world.put(user_path(name), file)
     await world.put(token_path(name), API_TOKEN.encode())
     assert world.login.identify(f"{name}:secret") is None
-    assert world.login.identify(issue_ticket(name, world.keys[0], file, NOW)) is None
+    assert world.login.identify(issue_ticket(name, world.cluster.cluster_key, file, NOW)) is None
     with pytest.raises(NotAdmitted):
         await log_in(world, name)
 
@@ -227,19 +221,19 @@ async def test_an_address_waits_until_the_very_end_and_does_not_queue_behind_oth
     for _ in range(FAILURES):
         check.count_attempt(ADDRESS)
     world.now += WINDOW - 0.5
-    other = asyncio.create_task(check.is_password("10.0.0.8", "guess", b"", ""))
+    other = asyncio.create_task(check.verify("10.0.0.8", "anna", b"", "guess", "", ""))
     await asyncio.sleep(0)
     with pytest.raises(NotAdmitted):
-        await check.is_password(ADDRESS, "guess", b"", "")
+        await check.verify(ADDRESS, "anna", b"", "guess", "", "")
     assert not other.done()
     await other
 
 
 async def test_wrong_passwords_on_all_nodes_add_up(world: LoginWorld):
-    world.values[99] = {KEY: ClusterFailures(FREE_FAILURES - 2, NOW - 60).encode()}
-    for guess in ("first", "second"):
+    for number in range(FREE_ADDRESSES):
         with pytest.raises(NotAdmitted, match="wrong user name"):
-            await log_in(world, secret=guess)
+            await world.another_node().log_in(f"10.0.1.{number}", "anna", "guess")
+    world.publish()
     with pytest.raises(NotAdmitted, match="in this cluster"):
         await world.another_node().log_in(ADDRESS, "anna", "third")
 
@@ -251,7 +245,7 @@ async def test_only_the_latest_wrong_passwords_are_remembered(world: LoginWorld,
     monkeypatch.setattr(password, "matches", lambda secret, _: bool(hashed.append(secret)))
     check = world.password_check()
     for number, guess in enumerate("abcbca"):
-        assert not await check.is_password(f"10.0.0.{number}", guess, b"", "")
+        assert not await check.verify(f"10.0.0.{number}", "anna", b"", guess, "", "")
     assert hashed == list("abca")
 
 
@@ -267,12 +261,12 @@ async def test_only_the_latest_wrong_passwords_are_remembered(world: LoginWorld,
     ],
 )
 def test_each_wrong_password_doubles_the_wait_up_to_a_limit(failures: int, age: float, wait: float):
-    assert ClusterFailures.read(ClusterFailures(failures, NOW - age).encode(), NOW).wait(NOW) == wait
+    assert Failures(failures, NOW - age).left_at(NOW).wait(NOW) == wait
 
 
 @pytest.mark.parametrize("hours, left", [(-1, 3), (0.9, 3), (2, 1), (9, 0)])
 def test_each_quiet_hour_cancels_one_wrong_password(hours: float, left: int):
-    assert ClusterFailures.read(ClusterFailures(3, NOW).encode(), NOW + hours * MAX_WAIT).failures == left
+    assert Failures(3, NOW).left_at(NOW + hours * MAX_WAIT).failures == left
 
 
 def test_an_address_waits_again_after_each_further_failure():

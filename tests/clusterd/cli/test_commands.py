@@ -100,7 +100,7 @@ def test_log_format(ctl: Ctl):
     ctl("log", "--write", "disk is\x1b[2J full", "--tag", "backup", "--priority", "3")
     ctl("log", "--write", "all is well")
     newest, oldest = ctl("log").out.splitlines()
-    assert "  n1  clusterctl[" in newest and newest.endswith(": all is well")
+    assert "  n1  note[" in newest and newest.endswith(": all is well")
     assert "  backup[" in oldest and oldest.endswith("error: disk is\\x1b[2J full")
     assert len(ctl("log", "-n", "1", "--json").json["entries"]) == 1
     assert ctl("log", "--user", "nobody else", "--json").json["entries"] == []

@@ -62,8 +62,8 @@ def test_refusals_that_no_longer_matter_are_no_problems():
 def test_the_process_that_holds_a_socket_is_found():
     """The name is padded to the full length, as libqb does."""
     name = f"clusterd-test-{os.getpid()}"
-    assert compat.find_listener(name) is None
+    assert compat.find_holder(name) is None
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(b"\0" + name.encode().ljust(107, b"\0"))
         listener.listen()
-        assert compat.find_listener(name) == os.getpid()
+        assert compat.find_holder(name) == (os.getpid(), os.geteuid())

@@ -30,7 +30,7 @@ def offers(capsys: pytest.CaptureFixture[str]):
 
 def test_completes_commands(offers):
     assert {"status", "fs", "lab", "key", "wait-quorum"} <= set(offers(""))
-    assert offers("st") == ["start", "status", "stop"]
+    assert offers("st") == ["start", "status", "stop", "storage"]
     assert offers("fs", "c") == ["cas", "cat"]
     assert offers("--json", "key", "") == ["rotate"]
 

@@ -45,18 +45,19 @@ OTHERS = """
     fs watch; fs log; fs diff file; fs restore file --revision 1; fs outcome 00000000000000000000000000000000;
     fs discarded; log; log --follow; lock run a -- true; lock ctdb a; lock list; lock release a; value get a;
     value set a b; user list; user password anna --password-file in; user remove anna;
+    user enable-totp anna; user reset-totp anna;
     user add anna --password-file in; api-token list; api-token remove a; guest list; guest status 100;
     guest create; guest destroy 100 --yes; guest shutdown 100; guest stop 100; guest reset 100; guest console 100;
     guest log 100; guest migrate 100 n2; guest drain n1; guest take 100 --from n2 --yes; guest protect 100;
-    guest unprotect 100; guest replicate 100 n2; guest next-id; guest release;
+    guest unprotect 100; guest replicate 100 n2; guest next-id; guest release; storage list;
     pvecm status; pvecm nodes; pvecm expected 2;
     pvecm delnode n3; pvecm qdevice remove; pvecm qdevice setup 127.0.0.1; qm list; qm config 100; qm create 100;
     qm destroy 100; qm migrate 100 n2; qm reset 100; qm shutdown 100; qm start 100; qm status 100; qm stop 100;
-    qm terminal 100"""
+    certificate set pair; certificate show; certificate remove; qm terminal 100"""
 LINES = [[line.strip() for line in lines.split(";")] for lines in (FAST, OTHERS)]
 ON_THE_HOST = "create add updatecerts leave import restore install uninstall start stop restart web doctor lab qnetd"
 """Commands that would change or examine this machine. They use the same clients, and `run_command`."""
-WITHOUT_DAEMON = "keygen identity manual completion help apiver"
+WITHOUT_DAEMON = "storage keygen identity manual completion help apiver"
 PROGRAMS = {"pvecm": PVECM, "qm": QM}
 FOLLOWING = ("--watch", "--follow", "watch", "ctdb")  # asked to continue once the daemon has responded
 
@@ -80,6 +81,7 @@ def test_a_command_ends_whenever_the_daemon_falls_silent(
     monkeypatch.setenv("EDITOR", "sed -i s/old/new/")
     monkeypatch.delenv("VISUAL", raising=False)
     Path("in").write_text("correct horse battery staple\n")
+    Path("pair").write_bytes(PAIRS["member"].certificate + PAIRS["member"].key)
     Path("parts").write_text("mkdir d\n")
     if words[0] == "pvecm":
         monkeypatch.setattr(os, "geteuid", lambda: 0)

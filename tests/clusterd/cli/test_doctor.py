@@ -58,7 +58,7 @@ def test_every_check_reports_on_an_empty_host(
     monkeypatch.setattr("clusterd.__main__.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
-    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS]
+    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS if name != "group"]
     assert all(
         set(row) == {"name", "state", "message", "advice", "code", "since", "skipped"} for row in run.json["checks"]
     )

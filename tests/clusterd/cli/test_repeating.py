@@ -13,6 +13,7 @@ from clusterd.cli.grammar import COMMANDS
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG
+from tests.clusterd.web.test_tls import OWN
 
 HOST = {
     "create": "create prod",
@@ -43,6 +44,8 @@ CLUSTER = {
     "user add": "user add anna --password-file {password}",
     "user remove": "user remove anna",
     "api-token remove": "api-token remove grafana",
+    "certificate set": "certificate set {certificate}",
+    "certificate remove": "certificate remove",
 }
 """Commands that set a state of the cluster."""
 ACTIONS = {
@@ -59,14 +62,18 @@ ACTIONS = {
     "restore": "reports that all files are there already, but needs a backup",
     "web": "prints another link",
     "user password": "sets the password again, which ends the user's sessions",
+    "user enable-totp": "reports that the user has a factor already, but needs a code for the first run",
+    "user reset-totp": "reports that the user has no factor, but needs a code to give them one",
     "api-token create": "never replaces a token",
+    "storage allow": "reports that the place is allowed already, but changes a file in /etc",
+    "storage withdraw": "reports that the place is withdrawn already, but changes a file in /etc",
     "manual": "writes files that the caller has named",
 }
 """Commands that never report "already", with the reason."""
 QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
-    *("user list", "api-token list", "compat status"),
+    *("user list", "api-token list", "compat status", "certificate show", "storage list"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""
@@ -97,7 +104,8 @@ def test_every_command_is_listed() -> None:
 def test_a_repeated_command_changes_nothing(ctl: Ctl, node: ServedNode, line: str, tmp_path: Path) -> None:
     """The second run exits 0, says so, and neither changes the configuration nor writes to the cluster log."""
     (tmp_path / "password").write_text("correct horse battery")
-    words = line.format(password=tmp_path / "password").split()
+    (tmp_path / "certificate").write_bytes(OWN.certificate + OWN.key)
+    words = line.format(password=tmp_path / "password", certificate=tmp_path / "certificate").split()
     node.backend.members = [1, 2] if "delnode" in words else [1, 2, 3]
     assert ctl(*words).status == 0
     config, tree, entries = node.backend.config, dict(node.backend.tree), list(node.backend.entries)

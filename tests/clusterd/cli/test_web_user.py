@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from clusterd.cli.cluster import recover
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
+from tests.clusterd.web.browser import FakeUsers
 
 
 @pytest.fixture(autouse=True)
-def anna(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The web service runs all commands for anna."""
+def admin(monkeypatch: pytest.MonkeyPatch, node: ServedNode) -> None:
+    """The web service runs all commands for admin. The name in the environment has no effect."""
+    node.server.users = FakeUsers()
+    monkeypatch.setenv("CLUSTERD_CREDENTIAL", "admin:0:signed")
     monkeypatch.setenv("CLUSTERD_USER", "anna")
     monkeypatch.setenv("CLUSTERD_ADDRESS", "192.0.2.7")
     monkeypatch.setenv("SSH_CONNECTION", "10.0.0.1 50000 10.0.0.2 22")
@@ -35,15 +37,11 @@ def anna(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_change_names_the_user_of_the_web_interface(ctl: Ctl, node: ServedNode, line: str):
     done = ctl(*line.split())
     assert done.status == 0, done.err
-    entries = [entry for entry in node.backend.entries if entry["tag"] == "clusterctl"]
-    assert entries and {entry["user"] for entry in entries} == {"anna@pve"}
-    assert all(entry["text"].endswith("(by anna from 192.0.2.7)") for entry in entries)
+    entries = node.backend.entries
+    assert entries and {entry["user"] for entry in entries} == {"admin@pve"}
+    assert all(entry["text"].startswith("admin@pve from 192.0.2.7: ") for entry in entries)
 
 
 def test_an_entry_names_the_user_of_the_web_interface(ctl: Ctl, node: ServedNode):
     ctl("log", "--write", "hello")
-    assert node.backend.entries[-1]["user"] == "anna@pve"
-
-
-def test_a_recovery_names_the_user_of_the_web_interface():
-    assert recover._operator() == "anna from 192.0.2.7"
+    assert node.backend.entries[-1]["user"] == "admin@pve"

@@ -18,7 +18,6 @@ from clusterd.daemon import heuristics
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.device import ArbiterConnection
 from clusterd.daemon.heuristics import HeuristicsRun
-from clusterd.host import kernel, realtime
 from quorum.device.client import DeviceClient
 from quorum.device.client_events import VoteChanged
 from quorum.device.credentials import PATH
@@ -198,13 +197,12 @@ def test_a_failure_has_the_end_of_the_error_output(script: str, reason: str) -> 
     assert HeuristicsRun((("a", shlex.join(["/bin/sh", "-c", script])),), 4.0, {}).run() == reason
 
 
-def test_heuristics_inherit_only_the_capability_to_ping(monkeypatch: pytest.MonkeyPatch) -> None:
-    """tests/live/install/test_installed.py checks the result under the real unit."""
-    lowered: list[int] = []
-    monkeypatch.setattr(realtime, "_capabilities", lambda _: {12, 13, 14, 23})
-    monkeypatch.setattr(kernel, "lower_ambient_capability", lowered.append)
-    assert HeuristicsRun((("a", "/bin/true"),), 5.0, {}).run() == ""
-    assert sorted(lowered) == [12, 14, 23]
+@pytest.mark.system
+@pytest.mark.needs("root", "setpriv")
+def test_a_daemon_that_is_root_runs_heuristics_as_nobody() -> None:
+    script = "echo $(id -u) $(id -G) $(grep CapPrm /proc/self/status) >&2; exit 1"
+    failure = HeuristicsRun((("a", shlex.join(["/bin/sh", "-c", script])),), 4.0, {}).run()
+    assert failure == "a exited with status 1: 65534 65534 CapPrm: 0000000000000000"
 
 
 def test_heuristics_fail_while_a_command_cannot_be_killed(monkeypatch: pytest.MonkeyPatch) -> None:

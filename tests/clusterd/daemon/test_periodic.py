@@ -54,6 +54,7 @@ def started(
         config=lambda: cast(Any, config),
         abandon_join=nothing,
         exists=lambda _: certificates,
+        own_certificate=lambda: None,
         values={interfaces.ADDRESSES: lambda: interfaces.encode_usable()},
         publish=lambda key, data: said.append((key, data)),
         report=(reports if reports is not None else {}).__setitem__,

@@ -11,10 +11,10 @@ from pydantic import ValidationError
 from cfs import errors as cfs
 from cfs.tree.operations import Code, Flag, Kind, Operation, Result
 from cfs.tree.outcome_errors import outcome_error
+from cfs.tree.paths import normalize
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.control.errors import CODES, ConfigRefused, describe
 from clusterd.control.operations import OPERATIONS as DECLARED
-from clusterd.control.requests import normalize
 from clusterd.handlers.operations import OPERATIONS
 from tests.clusterd.fake import FakeBackend, FakeClient
 from transport import errors
@@ -37,6 +37,7 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "join": NEWCOMER | {"identity": "ab" * 32, "ticket": "t" * 32, "by": "root", "force": True},
     "join_back": {"name": "n4", "ticket": "t"},
     "web_login": {"address": "10.0.0.9", "user": "admin", "secret": "s"},
+    "web_totp": {"address": "10.0.0.9", "ticket": "admin:0:signed", "secret": "s", "code": "1", "key": ""},
     "web_renew": {"ticket": "admin:0:signed"},
     "web_logout": {"ticket": "admin:0:signed"},
     "recover": {"members": [1], "revision": 0, "who": "root"},

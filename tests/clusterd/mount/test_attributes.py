@@ -104,3 +104,9 @@ def record_notifications(mount: Mount) -> list[int]:
 
     mount._forget_pages = record  # type: ignore[method-assign]
     return told
+
+
+def test_a_link_stays_in_the_tree_whatever_name_the_daemon_reports() -> None:
+    ownership = Ownership(0, None)
+    ownership.node_name = "../../cron.d"
+    assert ownership.link_target("local") == b"nodes/______cron.d"

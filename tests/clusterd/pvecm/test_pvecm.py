@@ -21,7 +21,7 @@ from clusterd.pvecm import qdevice
 from clusterd.pvecm import status as status_command
 from clusterd.pvecm.__main__ import main
 from clusterd.pvecm.parse import parse
-from clusterd.setup import audit, certificate_renewal
+from clusterd.setup import audit
 from tests.clusterd.conftest import ServedNode
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
 
@@ -169,19 +169,14 @@ def test_expected_is_silent_on_success(pvecm: Pvecm, node: ServedNode):
     """The value is active when the command ends, and the cluster log names the user."""
     assert pvecm("expected", "2") == (0, "", "")
     assert node.backend.expected == 2
-    assert node.backend.entries[-1]["text"].startswith("expected votes were set to 2 (by ")
+    assert node.backend.entries[-1]["text"].endswith(": set the expected votes to 2")
 
 
 def test_changes_are_logged(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """The log names the user and the address, as with clusterctl."""
-    monkeypatch.setattr(certificate_renewal, "renew_certificates", lambda *_: ["a certificate for n1"])
     monkeypatch.setattr(audit, "current_user", lambda: ("alice", "10.1.1.1"))
     pvecm("expected", "2")
-    pvecm("updatecerts", "--silent")
-    assert [entry["text"] for entry in node.backend.entries[-2:]] == [
-        "expected votes were set to 2 (by alice from 10.1.1.1)",
-        "created a certificate for n1 (by alice from 10.1.1.1)",
-    ]
+    assert node.backend.entries[-1]["text"].endswith(" (login: alice from 10.1.1.1): set the expected votes to 2")
 
 
 @pytest.mark.parametrize(
@@ -351,7 +346,7 @@ def test_updatecerts(pvecm: Pvecm, node: ServedNode):
     status, out, err = pvecm("updatecerts", "--unmerge-known-hosts")
     assert (status, err) == (0, "")
     assert out.startswith("created a certificate authority for the cluster\n")
-    assert node.backend.entries[-1]["text"].startswith("created a certificate authority for the cluster; ")
+    assert any(entry["text"].endswith(" priv/pve-root-ca.key") for entry in node.backend.entries)
     with Client(node.path) as client:
         assert client.stat("nodes/n1/qemu-server")["type"] == "dir"
     assert pvecm("updatecerts", "--force", "--silent") == (0, "", "")

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.client.errors import Conflict, Failed
+from clusterd.client.errors import Conflict, Denied, Failed
 from clusterd.qnetd import registry as module
 from clusterd.qnetd import state
 from clusterd.qnetd.enrollment import EnrolledCluster
@@ -36,6 +36,24 @@ async def test_a_forgotten_cluster_does_not_return(tmp_path: Path):
     await asyncio.gather(*registry._saving)
     files.close()
     assert files.read_clusters() == {} == registry.clusters
+
+
+async def test_a_key_that_is_revoked_during_its_request_gets_no_successor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """A removed node could keep such requests waiting until the others use their new key."""
+    registry, files = await registry_with(tmp_path, EnrolledCluster(1.0, "old", ("new",)))
+
+    async def sign(*_: object) -> tuple[bytes, str]:
+        registry.accepts("prod", "new")
+        return b"certificate", "stolen"
+
+    monkeypatch.setattr(registry, "_sign", sign)
+    with pytest.raises(Denied):
+        await registry.enroll_new_key("prod", b"request", "old")
+    await asyncio.gather(*registry._saving)
+    files.close()
+    assert not registry.accepts("prod", "stolen")
 
 
 async def test_a_cluster_stays_if_its_file_cannot_be_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

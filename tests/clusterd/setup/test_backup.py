@@ -229,6 +229,28 @@ def test_only_ordinary_files_are_read(backup: Backup, kind: Any) -> None:
         archive.unpack(member.tobuf(tarfile.PAX_FORMAT) + archive.pack(backup))
 
 
+@pytest.mark.parametrize(
+    "change",
+    [{"revision": -1}, {"revision": float("inf")}, {"cluster": "x" * 9999}, {"files": {"x" * 9999: 1}}, {"arbiter": 1}],
+    ids=lambda change: next(iter(change)),
+)
+def test_a_hostile_manifest_causes_a_short_error(backup: Backup, change: dict[str, Any]) -> None:
+    with pytest.raises(Failed, match="the backup is damaged") as raised:
+        archive.unpack(changed(backup, change))
+    assert len(raised.value.message) < 300
+
+
+def test_a_file_that_no_tree_can_hold_is_refused(backup: Backup) -> None:
+    with pytest.raises(Failed, match="larger than a cluster's files can be"):
+        archive.unpack(archive.pack(replace(backup, files={"x": file("x", 1, bytes((16 << 20) + 1))})))
+
+
+def test_a_global_header_is_refused(backup: Backup) -> None:
+    """tarfile copies it for each member, so a small archive could fill the memory."""
+    with pytest.raises(Failed, match="global header"):
+        archive.unpack(tarfile.TarInfo.create_pax_global_header({"a": "b"}) + archive.pack(backup))
+
+
 def test_a_member_of_negative_size_is_refused(backup: Backup) -> None:
     """tarfile would read the members before it again and again. With a security update, it stops there itself."""
     member = bytearray(tarfile.TarInfo("x").tobuf())

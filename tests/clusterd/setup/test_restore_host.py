@@ -165,6 +165,18 @@ def test_the_nodes_of_the_original_cannot_log_in_on_the_copy(host: Host) -> None
     assert bytes(host.store().state.entries[keys.path].data) == b"ssh-rsa B anna@laptop\n"
 
 
+def test_the_configuration_gives_no_rights_on_the_host(host: Host) -> None:
+    """Whoever could change the original's configuration, or has forged the backup, is not root here."""
+    hostile = CONFIG.replace(b"  version: 2\n", b"  version: 2\n  keyfile: /evil\n  token: 3000\n  future: evil\n")
+    hostile = hostile.replace(b"    votes: 1\n", b"    heuristics {\nexec_a: /evil\n}\n")
+    hostile += b"uidgid {\ngid: evil\n}\nweb {\nterminal: on\n}\nlogging {\nlogfile: /evil\ndebug: on\n}\n"
+    backup = replace(BACKUP, config=hostile)
+    host.restore(backup)
+    config = host.place.config.read_text()
+    assert [word in config for word in ("evil", "terminal", "token: 3000", "debug: on")] == [False, False, True, True]
+    assert {"uidgid.gid: evil", "totem.keyfile: /evil"} < {*new_host.plan_host(backup, "two", {}).omitted}
+
+
 def test_the_guests_of_all_nodes_are_held(host: Host) -> None:
     files = [file(path, 1) for path in ("nodes", "nodes/one", "nodes/one/lxc", "nodes/two", "nodes/two/qemu-server")]
     files += [file("nodes/one/lxc/101.conf", 2, b""), file("nodes/two/qemu-server/100.conf", 3, b"onboot: 1\n")]
@@ -235,6 +247,8 @@ def test_an_unusable_backup_is_refused_before_the_daemon_stops(
 def test_a_configuration_that_cannot_be_parsed_is_refused() -> None:
     with pytest.raises(Failed):
         new_host.old_nodes(replace(BACKUP, config=b"totem {"))
+    with pytest.raises(Failed):
+        new_host.old_nodes(replace(BACKUP, config=CONFIG.replace(b"nodeid: 2", b"nodeid: x")))
 
 
 def test_a_host_in_a_cluster_of_corosync_is_not_changed(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:

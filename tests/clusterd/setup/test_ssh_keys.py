@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from clusterd.client import Client
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
 from clusterd.setup import ssh_keys
-from clusterd.setup.ssh_keys import AUTHORIZED_KEYS, KNOWN_HOSTS, NodeKeys, add_keys, remove_keys
+from clusterd.setup.ssh_keys import NodeKeys, add_keys, remove_keys
 from tests.clusterd.conftest import ServedNode
 
 HP1 = NodeKeys("hp1", ("10.0.0.1",), ("ssh-rsa H1", "ssh-ed25519 E1"), "ssh-rsa R1")

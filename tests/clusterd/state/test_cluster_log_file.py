@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cfs.node_status.cluster_log import MAX_BYTES
+from cfs.node_status.log_shares import LONG_ENTRIES
 from cfs.node_status.service import EntryLogged, NodeStatus
 from clusterd.state import cluster_log_file
 from clusterd.state.cluster_log_file import SLACK, ClusterLogFile
@@ -68,7 +68,6 @@ async def saved(path: Path, *texts: str) -> bytes:
 async def test_a_restarted_node_has_the_same_log(path: Path):
     node = Node(path)
     node.write("one", "two")
-    node.status.log.node_log(2).drop_up_to(7)
     await node.close()
     restarted = Node(path)
     assert restarted.texts() == ["two", "one"]
@@ -147,5 +146,5 @@ async def test_the_size_of_the_file_is_limited(path: Path):
         node.file.start(asyncio.get_running_loop())
         await asyncio.sleep(0)
         largest = max(largest, path.stat().st_size)
-    assert MAX_BYTES < largest < 2 * MAX_BYTES + SLACK + 50_000
+    assert LONG_ENTRIES * 4000 < largest < 2 * LONG_ENTRIES * 4100 + SLACK + 50_000
     assert read(path) == node.texts()

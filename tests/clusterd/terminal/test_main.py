@@ -33,8 +33,8 @@ def test_each_use_is_in_the_history(node: ServedNode):
     user = terminal.record_start(node.path, ADMIN)
     terminal.record_end(node.path, "10.0.0.9", user, 75.2)
     assert entries(node) == [
-        ("admin@pve", "admin", "a terminal was opened (by admin from 10.0.0.9)"),
-        ("admin@pve", "admin", "a terminal was closed after 1 min 15 s (by admin from 10.0.0.9)"),
+        ("admin@pve", "admin", "a terminal was opened (by admin@pve from 10.0.0.9)"),
+        ("admin@pve", "admin", "a terminal was closed after 1 min 15 s (by admin@pve from 10.0.0.9)"),
     ]
 
 

@@ -58,3 +58,8 @@ def test_a_line_without_an_end_needs_limited_memory():
     lines.feed(b"x" * MAX_LINE)
     with pytest.raises(InvalidMessage):
         lines.feed(b"x")
+
+
+def test_the_scope_of_an_address_does_not_reach_login():
+    """It can be any text, which `login` would store for `who` and `last`."""
+    assert Opening.parse(b'{"credential": "a", "address": "fe80::1%\\u001b[2J"}').address == "fe80::1"

@@ -24,6 +24,9 @@ class FakeUsers:
         name = credential.partition(":")[0]
         return WebUser(name, "admin" if name == "admin" else "viewer") if name in ("admin", "anna") else None
 
+    def extend(self, credential: str) -> str:
+        return ""
+
 
 class Browser(TestClient):
     """Sends requests to the web service of a served fake node. Remembers cookies, but does not follow redirects.

@@ -82,7 +82,7 @@ async def test_a_logout_leaves_a_running_command_its_session():
     commands, ended = Endless(), list[str]()
 
     class Service(AsyncClient):
-        async def end_session(self, ticket: str) -> Any:
+        async def end_session(self, ticket: str, address: str) -> Any:
             assert not commands.running
             ended.append(ticket)
 
@@ -96,6 +96,31 @@ async def test_a_logout_leaves_a_running_command_its_session():
     running.cancel()
     while renewed not in ended:
         await asyncio.sleep(0)
+
+
+async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("clusterd.web.pages.login.LAST_SECONDS", 0.0)
+    commands, ended = Endless(), asyncio.Event()
+
+    class Service(AsyncClient):
+        async def end_session(self, ticket: str, address: str) -> Any:
+            ended.set()
+
+    commands.start(ANNA, [], "")
+    request = Request({"type": "http", "headers": [(b"cookie", f"{COOKIE}={ANNA.credential}".encode())]})
+    await LoginPage(Service(), commands, no_names).log_out(request)
+    await asyncio.wait_for(ended.wait(), 5)
+    commands.running_in(ANNA.credential)[0].cancel()
+
+
+async def test_without_a_session_only_its_own_recent_commands_are_shown():
+    commands, ticket = Endless(), f"anna:1a:{ONE}:signed"
+    command = commands.start(Caller("anna", ticket, ""), [], "")
+    assert commands.find_last(command.id, f"anna:2a:{ONE}:renewed") is command
+    assert [commands.find_last(command.id, other) for other in ("", ANNA.credential)] == [None, None]
+    command.started -= web_commands.LAST_SHOWN + 1
+    assert commands.find_last(command.id, ticket) is None
+    commands.running_in(ticket)[0].cancel()
 
 
 async def test_a_command_that_cannot_be_started_has_failed(monkeypatch: pytest.MonkeyPatch):

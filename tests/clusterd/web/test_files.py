@@ -168,8 +168,8 @@ def test_an_open_editor_receives_only_a_hint(node: ServedNode):
 def test_a_change_names_its_user(node: ServedNode):
     browser = Browser(node.path)
     submit(browser, *open_editor(browser, "docs/a"))
-    (entry,) = node.backend.entries
-    assert entry["user"] == "admin@pve" and entry["text"] == "docs/a was changed (by admin from 10.0.0.9)"
+    entry = node.backend.entries[-1]
+    assert entry["user"] == "admin@pve" and entry["text"] == "admin@pve from 10.0.0.9: changed docs/a"
 
 
 def test_a_new_file_ends_with_a_line_break(node: ServedNode):
@@ -264,6 +264,11 @@ def test_a_deleted_file_can_be_restored(node: ServedNode):
         removed = cluster.remove("docs/a")["revision"]
     page = Browser(node.path).get("/files/docs/a").text
     assert "This was deleted" in page and f"/change/restore-file?PATH=docs/a&amp;--revision={removed - 1}" in page
+
+
+def test_no_link_leads_to_restoring_a_private_file(node: ServedNode):
+    page = Browser(node.path).get("/change/restore-file?PATH=priv//web/tokens/old&--revision=1").text
+    assert "private files are not shown" in page and "Restore revision" not in page
 
 
 def test_a_renamed_file_leads_to_its_new_name(node: ServedNode):

@@ -91,7 +91,7 @@ def test_the_history_does_not_contain_the_token(node: ServedNode):
     browser = Browser(node.path)
     token = COMMAND.findall(browser.get(invite(browser)).text)[0]
     history = browser.get("/history").text
-    assert "a join token was created (by admin from 10.0.0.9)" in history and token[:26] not in history
+    assert "admin@pve from 10.0.0.9: wrote a join token" in history and token[:26] not in history
 
 
 def test_a_login_that_interrupts_the_invitation_leads_to_the_nodes(node: ServedNode):

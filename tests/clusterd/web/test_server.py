@@ -20,7 +20,7 @@ from clusterd.web.__main__ import Server
 from clusterd.web.tls import Identity
 from tests.transport.security.world import ListLog
 
-STATUS = {"cluster": {"standalone": True}, "node": {"name": "hp1"}, "store": {"revision": 1}}
+STATUS = {"cluster": {"standalone": True}, "node": {"name": "hp1"}, "nodes": [], "store": {"revision": 1}}
 
 
 async def test_header_cannot_set_the_clients_address():
@@ -113,7 +113,7 @@ async def test_a_certificate_that_changes_while_it_is_loaded_is_loaded_again():
             raise asyncio.CancelledError  # nothing changes any more
         yield path
 
-    identity, client = SimpleNamespace(refresh=refresh), SimpleNamespace(status=status, watch=watch)
+    identity, client = SimpleNamespace(refresh=refresh, own_problem=""), SimpleNamespace(status=status, watch=watch)
     with pytest.raises(asyncio.CancelledError):
         await web._keep_certificate_current(identity, client, SimpleNamespace(), ListLog())  # type: ignore[arg-type]
     assert loaded == [41, 42]
@@ -138,7 +138,8 @@ async def test_each_outage_of_the_daemon_is_logged_once(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(web, "_RETRY", 0.0)
     monkeypatch.setattr(web, "_wait_for_change", wait_for_change)
-    identity, client, server = SimpleNamespace(refresh=refresh), SimpleNamespace(status=status), SimpleNamespace()
+    identity = SimpleNamespace(refresh=refresh, own_problem="")
+    client, server = SimpleNamespace(status=status), SimpleNamespace()
     with pytest.raises(asyncio.CancelledError):
         await web._keep_certificate_current(identity, client, server, log)  # type: ignore[arg-type]
     assert log.lines == ["certificate: check failed, retrying every second: no daemon answers {}"] * 2

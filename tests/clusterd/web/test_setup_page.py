@@ -118,8 +118,8 @@ def test_r040_the_chosen_networks_become_links(site: SetupSite):
     assert site.browser.post("/create", data={**form, "run": "yes"}).headers["location"] == "/progress"
     site.browser.get("/progress")
     checked, created = site.root.requests
-    assert checked.dry_run and not checked.secret, "a preview needs no password"
-    assert (created.dry_run, created.secret) == (False, "long")
+    assert checked.dry_run and not checked.input, "a preview needs no password"
+    assert (created.dry_run, created.input) == (False, "long\n")
 
 
 def test_two_networks_cannot_be_the_same_link(site: SetupSite):
@@ -155,6 +155,14 @@ def test_a_failed_check_keeps_the_form(site: SetupSite):
         assert ">fails</textarea>" in page and '<option value="3" selected>' in page
         assert "copper-kettle-41" not in page
     assert site.browser.post("/join/run").headers["location"] == "/join"
+
+
+def test_the_code_reaches_the_command_only_on_its_standard_input(site: SetupSite):
+    form = {"invitation": "fails", "password": "copper-kettle-41", "code": "081 804"}
+    assert "081" not in site.browser.post("/join", data=form).text
+    (request,) = site.root.requests
+    assert request.input == "copper-kettle-41\n081804\n"
+    assert request.words()[-5:] == ["--password-file", "-", "--code-file", "-", "--dry-run"]
 
 
 def test_r079_a_joining_host_can_choose_its_links(site: SetupSite):

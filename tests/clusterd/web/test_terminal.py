@@ -17,6 +17,7 @@ import pytest
 from starlette.websockets import WebSocketDisconnect
 
 from clusterd.client import Client
+from clusterd.control.server.credentials import WebUser
 from clusterd.host.tls import load_certificate
 from clusterd.setup.certificates import create_authority, create_node_certificate
 from clusterd.web import terminal
@@ -124,10 +125,11 @@ def test_a_node_that_cannot_be_reached_is_named_with_all_addresses(node: ServedN
     with Browser(node.path).websocket_connect(f"{SERVER}/nodes/n2/terminal", headers={"origin": ORIGIN}) as browser:
         shown = browser.receive_bytes().decode()
     assert shown.startswith("No terminal on n2: ") and all(one in shown for one in ("127.77.0.2", "127.77.1.2"))
+    assert "a terminal on n2 was requested from 10.0.0.9" in str(node.backend.entries)
 
 
 async def test_a_credential_is_sent_only_to_nodes_of_this_cluster():
-    """The certificate must come from the cluster's own authority, for the name of the node."""
+    """The certificate must come from the cluster's own authority, for the name of the node, which is not asked for."""
     now, received = dt.datetime.now(dt.UTC), []
     own, other = (create_authority("lab", now) for _ in range(2))
 
@@ -139,11 +141,12 @@ async def test_a_credential_is_sent_only_to_nodes_of_this_cluster():
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         made = create_node_certificate(authority, name, {name}, now)
         load_certificate(context, made.certificate + made.key)
+        context.sni_callback = lambda _, asked, __: asked and ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
         async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=context) as server:
             browser: Any = SimpleNamespace(scope={"server": server.sockets[0].getsockname()})
             node: Any = {"name": "n2", "addresses": ["127.0.0.1"]}
             with pytest.raises(OSError, match="port"):
-                await terminal._open_there(browser, node, "admin:0:signed", "10.0.0.9", own.certificate)
+                await terminal._open_there(browser, node, "admin:0:signed", own.certificate)
         assert [b"admin:0:signed" in data for data in received] == [True] * trusted, (name, received)
         received.clear()
 
@@ -155,20 +158,15 @@ def test_a_terminal_that_closes_at_once_is_explained(node: ServedNode, login: Fa
         assert b"No terminal on n1: too many are open" in browser.receive_bytes()
 
 
-def test_only_nodes_can_name_another_address(node: ServedNode, login: FakeTerminal):
-    """The history shows where the user is, not which node has passed the connection on."""
-    open_terminal(Browser(node.path), **{terminal.FORWARDED: "192.0.2.1"})
-    assert login.opening["address"] == "10.0.0.9"
-
-
-def test_a_node_passes_on_the_address_of_the_user(node: ServedNode, login: FakeTerminal):
+def test_not_even_a_node_can_name_another_address(node: ServedNode, login: FakeTerminal):
+    """Any user of that host could send the header."""
     member = Browser(node.path, user="")
     member._transport.client = ("127.77.0.2", 4000)  # type: ignore[attr-defined]
-    headers = {"authorization": "Bearer admin:0:signed", terminal.FORWARDED: "192.0.2.1"}
+    headers = {"authorization": "Bearer admin:0:signed", "x-forwarded-for": "192.0.2.1"}
     del member.headers["sec-fetch-site"]
     with member.websocket_connect(f"{SERVER}/terminal", headers=headers) as other:
         assert other.receive_bytes() == b"login: "
-    assert login.opening == {"credential": "admin:0:signed", "address": "192.0.2.1"}
+    assert login.opening == {"credential": "admin:0:signed", "address": "127.77.0.2"}
 
 
 def test_the_nodes_page_leads_to_a_terminal(node: ServedNode):
@@ -177,3 +175,17 @@ def test_the_nodes_page_leads_to_a_terminal(node: ServedNode):
     assert f'href="{HERE}"' in Browser(node.path).get("/nodes/n1").text
     assert "erminal" not in Browser(node.path, "anna").get("/nodes/n1").text
     assert "screen.js" not in Browser(node.path).get(HERE).text and "terminal.js" in Browser(node.path).get(HERE).text
+
+
+@pytest.mark.parametrize("left", [None, WebUser("admin", "viewer")], ids=["revoked", "demoted"])
+def test_a_silent_terminal_ends_with_its_users_rights(
+    node: ServedNode, login: FakeTerminal, monkeypatch: pytest.MonkeyPatch, left: WebUser | None
+):
+    monkeypatch.setattr("clusterd.web.revocation.CHECK_INTERVAL", 0.01)
+    monkeypatch.setattr(terminal, "LAST_SECONDS", 0.0)
+    with Browser(node.path).websocket_connect(SERVER + HERE, headers={"origin": ORIGIN}) as browser:
+        assert browser.receive_bytes() == b"login: "
+        monkeypatch.setattr(FakeUsers, "identify", lambda *_: left)
+        assert b"Log in again" in browser.receive_bytes()
+        with pytest.raises(WebSocketDisconnect):
+            browser.receive_bytes()

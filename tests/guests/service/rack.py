@@ -30,6 +30,7 @@ from guests.config.guest_file import guest_path
 from guests.config.protection import Protection, parse_protection, protection_path
 from guests.fencing.guard import Guard
 from guests.qemu.places import Places, Process, read_record, write_record
+from guests.qemu.starter import Launch
 from guests.service import operations, power
 from guests.service.activity import Caller
 from guests.service.copies import Copy
@@ -79,6 +80,7 @@ class _Places(Places):
     """The directories of a lab, with the rules of a real host."""
 
     in_lab = False
+    allowed = None  # all storages, unless a test gives it a file
 
 
 class Node:
@@ -271,11 +273,11 @@ class Rack:
         for qemu in self.processes.values():
             os.close(qemu.exit_handle)
 
-    def _start_qemu(self, folder: Path, command: list[str], descriptors: list[int], _: int) -> Process:
+    def _start_qemu(self, folder: Path, launch: Launch, _: object) -> Process:
         node, vmid, pid = _node.get(), int(folder.name.partition("-")[0]), _FIRST_PID + len(self.processes)
         node.hooks.fire("launch")
-        disks = [path for one in descriptors if (path := Path(f"/proc/self/fd/{one}").resolve()).is_file()]
-        qemu = FakeQemu(disks, "-incoming" in command, node.hooks, self._by_guest[vmid])
+        disks = [path for one in launch.descriptors if (path := Path(f"/proc/self/fd/{one}").resolve()).is_file()]
+        qemu = FakeQemu(disks, "-incoming" in launch.command, node.hooks, self._by_guest[vmid])
         self.processes[pid] = node.qemus[folder.name] = qemu
         self._by_guest[vmid].append(qemu)
         self.launches.append(vmid)
@@ -293,6 +295,8 @@ class Rack:
 
         async def connect(*_: object) -> socket.socket:
             return unconnected()
+
+        async def ignore(*_: object) -> None: ...
 
         for name, stand_in in {
             "time.monotonic": lambda: self.clock.now,
@@ -314,7 +318,8 @@ class Rack:
             "guests.service.guarding.run_program": lambda *_: _node.get().start_guard(),
             "guests.service.takeover.available_memory": lambda: _node.get().memory,
             "guests.service.channels.listen": unconnected,
-            "guests.service.channels.connect": connect,
+            "guests.service.channels._bind": unconnected,
+            "guests.service.channels.connect": ignore,
             "guests.service.channels.accept_memory": connect,
         }.items():
             patch.setattr(name, stand_in)

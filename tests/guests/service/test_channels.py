@@ -1,12 +1,16 @@
-"""Tests the choice of the address on which a node transfers guests."""
+"""Tests the choice of the address on which a node transfers guests, and who can reach its ports."""
 
 from __future__ import annotations
 
+import asyncio
+import select
+import socket
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from guests.service import channels
 from guests.service.channels import own_address
 
 
@@ -21,3 +25,54 @@ async def test_a_host_name_is_replaced_by_the_daemons_address(listed: str, bound
     host: Any = SimpleNamespace(cluster=SimpleNamespace(links=links))
     me: Any = {"name": "hp1", "addresses": [listed, "10.0.1.1"]}
     assert await own_address(host, me, "") == expected
+
+
+def is_answered(connection: socket.socket, listener: socket.socket) -> bool:
+    """Return True if a connection gets through. On loopback, the kernel completes it within `connect`."""
+    connection.setblocking(False)
+    connection.connect_ex(listener.getsockname())
+    return bool(select.select([], [connection], [], 0.02)[1])
+
+
+@pytest.mark.system
+@pytest.mark.needs("root")  # some kernels let only root filter a TCP socket
+@pytest.mark.parametrize(
+    ("source", "stranger", "names_ports", "gets_through"),
+    [
+        ("127.0.0.2", "127.0.0.3", True, False),
+        ("127.0.0.2", "127.0.0.2", True, False),
+        ("::1", "::1", True, False),
+        ("127.0.0.2", "127.0.0.3", False, False),
+        ("127.0.0.2", "127.0.0.2", False, True),
+    ],
+)
+def test_a_port_answers_only_the_source(source: str, stranger: str, names_ports: bool, gets_through: bool) -> None:
+    with (
+        channels.reserve(source, 2) as reserved,
+        channels.reserve(stranger, 1) as (other,),
+        channels.listen(source, source, channels.ports_of(reserved) if names_ports else []) as listener,
+    ):
+        assert is_answered(other, listener) == gets_through
+        assert all(is_answered(one, listener) for one in reserved)
+
+
+def test_every_port_is_filtered(monkeypatch: pytest.MonkeyPatch) -> None:
+    filtered: list[object] = []
+    monkeypatch.setattr(channels, "accept_only", lambda *given: filtered.append(given))
+    with channels.listen("127.0.0.1", "127.0.0.2", [7]) as listener:
+        assert filtered == [(listener, "127.0.0.2", [7])]
+
+
+async def test_silent_and_wrong_connections_do_not_delay_the_one_with_the_token() -> None:
+    """They reach the port if the source has version 0.3.0. Only the newest of them are kept."""
+    with channels.listen("127.0.0.1", "127.0.0.1", []) as listener, channels.reserve("127.0.0.1", 100) as reserved:
+        port = listener.getsockname()[1]
+        accepting = asyncio.create_task(channels.accept_memory(listener, b"key", lambda: None))
+        for one in reserved[:-2]:
+            await channels.connect(one, "127.0.0.1", port)
+        async with asyncio.timeout(channels.SILENCE / 2):
+            assert await asyncio.get_running_loop().sock_recv(reserved[0], 1) == b""
+            await channels.connect(reserved[-2], "127.0.0.1", port, b"wrong")
+            await channels.connect(reserved[-1], "127.0.0.1", port, b"key")
+            with await accepting as accepted:
+                assert accepted.getpeername() == reserved[-1].getsockname()

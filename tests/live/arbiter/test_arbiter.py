@@ -121,7 +121,7 @@ def test_the_last_node_replaces_a_dead_one(site: ArbiterSite) -> None:
     site.set_up()
     site.two.power_off()
     wait_until(lambda: writable(site.one), timeout=10)
-    refused = site.three.ctl("add", site.one.address(), "--token", site.site.new_token(), check=False)
+    refused = site.three.ctl("add", site.one.address(), "--token-file", "-", stdin=site.site.new_token(), check=False)
     assert "start the missing nodes, or remove them" in refused.stderr, refused
     site.one.ctl("delnode", "hp2", "--yes")
     assert site.votes == (0, 1)

@@ -38,7 +38,7 @@ def test_a_host_joins_through_a_node_with_pveproxy(tmp_path: Path) -> None:
         assert address == "10.100.0.1:8008"
         assert json.loads(one.ctl("join-info", "--json").stdout)["port"] == 8008
         assert one.ctl("web").stdout.startswith("https://10.100.0.1:8008/")
-        two.ctl("add", one.address(), "--token", token)
+        two.ctl("add", one.address(), "--token-file", "-", stdin=token)
         assert two.run(*READER, "cat", "/etc/pve/corosync.conf", check=False).returncode != 0
         assert two.ctl("web").stdout.startswith("https://10.100.0.2:8006/")
     proxy.communicate()

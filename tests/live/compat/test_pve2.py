@@ -62,7 +62,7 @@ class Program:
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Program]:
     place = tmp_path_factory.mktemp("pve2")
-    with compat_hosts(place, 2) as hosts:
+    with compat_hosts(place, 2, beside_proxmox=True) as hosts:
         path = Path("/usr/local/bin/pve2_client")  # other users have no access to the tests' directories
         source = Path(__file__).with_name("pve2_client.c")
         subprocess.run(["gcc", "-Wall", "-Werror", "-o", place / path.name, source, "-lqb"], check=True)
@@ -111,7 +111,7 @@ def test_errors_are_negative_numbers(program: Program) -> None:
 
 def test_the_web_server_reads_only_what_it_may(program: Program) -> None:
     requests = (MEMBERS, b""), (TOKEN, b"u@pam!t 11\0"), (CONFIG, b"priv/token.cfg\0"), (SET, field("kv/a") + b"2")
-    errors = [error for error, _ in program.ask(program.first, *requests, user=READER)]
+    errors = [error for error, _ in program.ask(program.second, *requests, user=READER)]
     assert errors == [0, 0, errno.EPERM, errno.EPERM]
 
 

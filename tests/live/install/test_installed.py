@@ -222,7 +222,7 @@ exit 3
 
 @pytest.mark.system
 @pytest.mark.needs("ping")
-def test_heuristics_can_ping_and_have_no_other_rights_of_the_daemon(package: Path, tmp_path: Path) -> None:
+def test_heuristics_can_ping_and_have_no_rights_of_the_daemon(package: Path, tmp_path: Path) -> None:
     """A command's error output is in the journal."""
     with hosts(tmp_path, ["hp1", "pi"]) as (first, pi):
         provide_program(first, package)
@@ -242,7 +242,7 @@ def test_heuristics_can_ping_and_have_no_other_rights_of_the_daemon(package: Pat
             journal = "journalctl", "--unit=clusterd", "--output=cat", "--grep=heuristics: "
             wait_until(lambda: one.run(*journal, check=False).stdout)
             assert one.run(*journal).stdout.splitlines()[-1] == (
-                "device: heuristics: a exited with status 3: rights: CapPrm: 0000000000002000 policy 0 limit 0 oom 500"
+                "device: heuristics: a exited with status 3: rights: CapPrm: 0000000000000000 policy 0 limit 0 oom 500"
             )
 
 
@@ -286,7 +286,7 @@ def test_r172_a_terminal_on_another_node(package: Path, tmp_path: Path) -> None:
             assert "hp2\n" in screen.replace("\r", "") and "NoNewPrivs:\t0" in screen, screen
             wait_until(lambda: len(terminal_entries(one)) == 2)
             closed, opened = terminal_entries(one)
-            assert opened == ("hp2", "admin@pve", "a terminal was opened (by admin from 127.0.0.1)")
+            assert opened == ("hp2", "admin@pve", "a terminal was opened (by admin@pve from 10.100.0.1)")  # hp1
             assert closed[2].startswith("a terminal was closed after ")
 
 
@@ -452,12 +452,12 @@ def test_root_follows_no_links_of_the_daemons_user(package: Path, tmp_path: Path
                     ["doctor"],
                     ["fs", "discarded"],
                     ["leave", "--yes"],
-                    ["add", one.address(), "--token", token],
+                    ["add", one.address(), "--token-file", "-"],
                     ["stop"],
                     ["start"],
                 ):
                     two.run(
-                        "timeout", "20", CTL, *words, check=False
+                        "timeout", "20", CTL, *words, check=False, stdin=token
                     )  # may fail, because its own files are swapped too
                     assert two.run_line(show).stdout == before, words
                 assert swapper.poll() is None

@@ -136,6 +136,6 @@ def test_the_mount_and_the_socket_have_the_same_readers(served: UnitHost) -> Non
     served.host.run(served.ctl, "stop")  # only the daemon: this command did not start the others
     served.start("clusterd")
     wait_until(lambda: served.sh("test $(stat -c %G /etc/pve/corosync.conf) = www-data").returncode == 0)
-    for path in (KEY, CONFIG):
-        assert served.readers(path) == nobody_else | {"www-data": (True, True)}, path
-    assert served.readers(PRIVATE) == nobody_else
+    assert served.readers(CONFIG) == nobody_else | {"www-data": (True, True)}
+    for path in (KEY, PRIVATE):
+        assert served.readers(path) == nobody_else, path

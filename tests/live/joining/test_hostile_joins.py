@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from clusterd.admission.rate_limit import FREE_FAILURES
+from clusterd.admission.guesses import FREE_ADDRESSES
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
@@ -72,7 +72,7 @@ def answers_joins(host: NamespaceHost) -> bool:
 def add(host: NamespaceHost, member: NamespaceHost, *options: str) -> str:
     member.ctl("updatecerts")  # they are replaced after a node has left
     token = member.ctl("join-token").stdout.split()[0]
-    return host.ctl("add", member.address(), "--token", token, *options).stdout
+    return host.ctl("add", member.address(), "--token-file", "-", *options, stdin=token).stdout
 
 
 def test_a_host_joins_while_another_one_takes_all_places(made: list[NamespaceHost]) -> None:
@@ -105,6 +105,6 @@ def test_all_members_together_test_few_passwords(made: list[NamespaceHost]) -> N
     addresses = (f"10.100.0.{number}" for number in ADDRESSES)
     answers = json.loads(attacker.run(sys.executable, "-c", GUESS, targets, *addresses).stdout)
     tested = [one for one in answers if one.startswith("wrong password")]
-    assert FREE_FAILURES <= len(tested) <= FREE_FAILURES + 6, answers
+    assert FREE_ADDRESSES <= len(tested) <= 2 * (FREE_ADDRESSES + 6), answers
     assert any("too many wrong passwords in this cluster" in one for one in answers)
     add(attacker, hp1, "--link0", attacker.address(), "--dry-run")

@@ -5,6 +5,7 @@ The tests of `add` are in test_killed_joins.py.
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from collections.abc import Iterator
@@ -127,8 +128,9 @@ def test_a_killed_restore_leaves_the_host_as_it_was(site: JoinSite, tmp_path: Pa
     public = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
     with client_of(site.member) as one:
         one.put("shared", b"x")
-    site.member.ctl("backup", file, "--key", public)
+    signer = json.loads(site.member.ctl("backup", file, "--key", public, "--json").stdout)["signer"]
     restore = ("restore", file, "--identity", str(key), "--as", "hp1", "--link0", host.address(), "--yes")
+    restore += ("--signer", signer)
     for step in range(1, 1000):
         before = state_of(host)
         cut, output = kill_at_step(site, host, step, *restore)

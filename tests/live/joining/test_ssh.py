@@ -45,8 +45,8 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NamespaceHos
         one.ctl("create", "prod")
         join(two, one)
         assert "Host key verification failed" in one.run(*BATCH, "hp2", "true", check=False).stderr
-        for host in made:
-            host.ctl("updatecerts", "--ssh")
+        for host in (one, two, one):
+            host.ctl("updatecerts", "--ssh", "--yes")
         yield made
 
 
@@ -57,13 +57,18 @@ def reached(host: NamespaceHost, *words: str) -> str:
 
 @pytest.mark.system
 def test_r178_root_can_log_in_on_every_node(pair: list[NamespaceHost]) -> None:
-    """Both nodes reach each other under all names, and themselves. An administrator's key works on both."""
+    """Both nodes reach each other under all names, and themselves. An administrator's key works once confirmed."""
     for host in pair:
         assert [reached(host, name) for name in ("hp1", "hp2", "10.100.0.1", "10.100.0.2")] == ["hp1", "hp2"] * 2
     one, two = pair
-    one.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "/run/laptop")
+    one.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "anna@laptop", "-f", "/run/laptop")
     one.run_line("cat /run/laptop.pub >> /etc/pve/priv/authorized_keys")
-    wait_until(lambda: reached(one, "-o", "IdentitiesOnly=yes", "-i", "/run/laptop", "hp2") == "hp2")
+    laptop = "-o", "IdentitiesOnly=yes", "-i", "/run/laptop", "-o", "IdentityAgent=none", "hp2"
+    assert "add --yes" in two.run("clusterctl", "updatecerts", "--ssh", check=False).stderr
+    assert reached(one, *laptop) == ""
+    assert one.run("ssh-keygen", "-lf", "/run/laptop").stdout.split()[1] in two.ctl("updatecerts", "--ssh", "-y").stderr
+    assert reached(one, *laptop) == "hp2"
+    one.ctl("updatecerts", "--ssh", "--yes")
     assert "all certificates are already valid" in two.ctl("updatecerts", "--ssh").stdout
 
 
@@ -102,8 +107,10 @@ def test_r101_a_reinstalled_host_returns_with_new_keys(pair: list[NamespaceHost]
     two.ctl("leave", "--yes")
     wait_until(lambda: not has_name(one.run_line(lists).stdout, "hp2"))
     assert not has_name(two.run_line(lists).stdout, "hp1")
-    assert (reached(two, "hp1"), reached(one, "hp2")) == ("", "")
+    wait_until(lambda: not has_name(one.run_line("cat ~root/.ssh/authorized_keys2").stdout, "hp2"))
+    wait_until(lambda: (reached(two, "hp1"), reached(one, "hp2")) == ("", ""))
     two.run_line("rm -r ~root/.ssh /etc/ssh/ssh_host_* && ssh-keygen -A && kill -HUP $(cat /run/sshd.pid)")
     join(two, one)
-    two.ctl("updatecerts", "--ssh")
+    for host in (two, one):
+        host.ctl("updatecerts", "--ssh", "--yes")
     assert (reached(two, "hp1"), reached(one, "hp2")) == ("hp1", "hp2")

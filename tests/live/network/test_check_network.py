@@ -53,9 +53,12 @@ def run_listener(name: str, *options: str) -> Iterator[tuple[str, subprocess.Pop
         listener.communicate()
 
 
-def check_network(name: str, *words: str) -> tuple[int, Any, str]:
+def check_network(name: str, *words: str, code: str = "") -> tuple[int, Any, str]:
+    words = (*words, "--code-file", "-") if code else words
     command = ["ip", "netns", "exec", name, *CLUSTERCTL, "check-network", *words, "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, cwd=ROOT, env=HERE, check=False)
+    done = subprocess.run(
+        command, input=code, capture_output=True, text=True, timeout=60, cwd=ROOT, env=HERE, check=False
+    )
     return done.returncode, json.loads(done.stdout), done.stderr
 
 
@@ -67,7 +70,7 @@ def messages(answer: Any) -> str:
 def test_two_hosts_without_a_cluster_can_be_checked(hosts: list[str]) -> None:
     """Both links between two hosts are measured, and the listener reports the results and exits."""
     with run_listener(hosts[1]) as (code, listener):
-        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", "--code", code)
+        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", code=code)
         assert status == 0, answer
         assert [(row["link"], row["mtu_there"], row["mtu_back"]) for row in answer["probes"]] == [
             (0, 1500, 1500),
@@ -86,7 +89,7 @@ def test_a_blocked_port_is_reported(hosts: list[str]) -> None:
     """A blocked port is reported with the rule that opens it, and the other link is measured."""
     add_drop_rule(hosts[1], "input", "udp dport 5406")
     with run_listener(hosts[1]) as (code, _):
-        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", "--code", code)
+        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", code=code)
     assert status == 1
     (blocked,) = [finding for finding in answer["findings"] if finding["level"] == "bad"]
     assert blocked["message"] == "Link 1 to 10.78.1.2 does not work: no answer from UDP port 5406."
@@ -99,7 +102,7 @@ def test_loss_and_a_small_mtu_are_reported_by_direction(hosts: list[str]) -> Non
     add_drop_rule(hosts[1], "input", "udp dport 5405 numgen inc mod 4 0")
     add_drop_rule(hosts[0], "input", "udp dport 5406 ip length > 1400")
     with run_listener(hosts[1]) as (code, _):
-        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", "--code", code)
+        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", code=code)
     lossy, small = answer["probes"]
     assert status == 1
     assert 0.2 <= lossy["loss_there"] <= 0.3 and lossy["loss_back"] == 0
@@ -113,7 +116,7 @@ def test_a_filter_that_drops_trains_is_reported(hosts: list[str], filtering: int
     """A firewall sees datagrams that are sent together as one long packet. It may drop only those."""
     add_drop_rule(hosts[filtering], "input", "udp dport 5405 meta length > 1500")
     with run_listener(hosts[1]) as (code, _):
-        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", "--code", code)
+        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", code=code)
     filtered, good = answer["probes"]
     assert status == 0 and filtered["answered"] == filtered["sent"]
     assert (filtered["mtu_there"], filtered["mtu_back"]) == (1500, 1500)
@@ -126,11 +129,11 @@ def test_a_filter_that_drops_trains_is_reported(hosts: list[str], filtering: int
 def test_a_closed_port_and_a_port_in_use_are_reported(hosts: list[str]) -> None:
     """A port without a listener is reported as refused, and an occupied port with the process that uses it."""
     with run_listener(hosts[1], "--links", "0") as (code, _):
-        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", "--code", code)
+        status, answer, _ = check_network(hosts[0], "10.78.0.2", "10.78.1.2", code=code)
         assert status == 1
         assert [row["state"] for row in answer["probes"]] == ["measured", "refused"]
     with run_listener(hosts[1]) as (code, _):
-        status, answer, stderr = check_network(hosts[1], "10.78.0.1", "--code", code)
+        status, answer, stderr = check_network(hosts[1], "10.78.0.1", code=code)
     assert status == 1 and answer["error"]["code"] == "FAILED"
     assert "UDP port 5405 is in use by " in stderr and "(process " in stderr
 

@@ -58,11 +58,11 @@ def test_a_link_that_fails_and_returns_is_two_lines_at_its_ends(three: Cluster) 
 
 
 def test_a_configuration_change_is_two_lines(three: Cluster) -> None:
-    """The change, with its author, and its confirmation."""
+    """The change and its confirmation. The node that was asked adds its entry of the record."""
     journal = journal_of(three)
     assert three.ctl(1, "set", "totem.token", "1100")[0] == 0
     lines = journal.wait("confirmed by all nodes", 0, 1, 2)
-    assert [len(one) for one in lines] == [2, 2, 2], lines
+    assert [len(one) for one in lines] == [3, 2, 2], lines
 
 
 def test_a_clean_stop_is_one_line(three: Cluster) -> None:
@@ -75,7 +75,7 @@ def test_a_clean_stop_is_one_line(three: Cluster) -> None:
 
 @pytest.mark.needs("root")
 def test_a_host_that_joins_and_leaves_is_at_most_six_lines_each_time(tmp_path: Path) -> None:
-    """The daemon, the mount and the web service of the member are counted together."""
+    """The daemon, the mount and the web service of the member are counted together, without the record."""
 
     def log_of(host: NamespaceHost) -> str:
         folder = Path(f"/proc/{host.pid}/root/var/lib/clusterd")
@@ -91,7 +91,7 @@ def test_a_host_that_joins_and_leaves_is_at_most_six_lines_each_time(tmp_path: P
             return new_lines(before)
 
         def new_lines(before: list[str]) -> list[str]:
-            return [line for line in log_of(site.member).splitlines() if line not in before]
+            return [line for line in log_of(site.member).splitlines() if line not in before and " record: " not in line]
 
         joined = count(site.join, "quorum_votes: 0 -> 1")
         left = count(lambda host: host.ctl("leave", "--yes"), "cluster key generation 2 in use")

@@ -35,12 +35,12 @@ def test_a_text_survives_a_logout_in_another_tab(pages: Pages) -> None:
     with pages.cluster.client(1) as cluster:
         cluster.put("draft", b"")
     page, other = pages.open("/files/draft?edit=0"), pages.open("/")
-    page.locator("textarea").fill("typed\n")
+    page.locator("textarea").fill(text := "typed " * 10_000)  # more than the server would return
     other.get_by_role("button", name="Log out").click()
     expect(page.locator("#live")).to_contain_text("Your session has ended")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("alert")).to_contain_text("Not saved")
-    expect(page.locator("textarea")).to_have_value("typed\n")
+    expect(page.locator("textarea")).to_have_value(text)
     pages.open("/")
     page.get_by_role("button", name="Save").click()
     expect(page).to_have_url(pages.address("/files/draft"))

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 from anyio.from_thread import start_blocking_portal
 
+from clusterd.client import Denied
 from clusterd.web.callers import COOKIE
 from tests.clusterd.web.browser import Browser
 from tests.harness.cluster import Cluster
@@ -33,8 +34,8 @@ def browser(three: Cluster) -> Iterator[Browser]:
         yield visitor
 
 
-def change(browser: Browser, dialog: str, **form: str) -> None:
-    """Submit a dialog, and wait until its command has succeeded."""
+def change(browser: Browser, dialog: str, **form: str) -> str:
+    """Submit a dialog, and wait until its command has succeeded. Return its page."""
     answer = browser.post(f"/change/{dialog}", data={**form, "run": "yes"})
     assert answer.status_code == 303, answer.text
 
@@ -44,6 +45,7 @@ def change(browser: Browser, dialog: str, **form: str) -> None:
 
     text = wait_until(ended, f"{dialog} has ended", 60)
     assert '<strong class="ok">Done</strong>' in text, html.unescape(re.sub("<[^>]*>", "", text))
+    return text
 
 
 def test_votes_addresses_names_and_the_nodelist_are_changed(browser: Browser, three: Cluster) -> None:
@@ -59,6 +61,19 @@ def test_votes_addresses_names_and_the_nodelist_are_changed(browser: Browser, th
     status = three.status(1)
     assert [(node["name"], node["votes"]) for node in status["nodes"]] == [("n1", 2), ("hp2", 1)]
     assert status["cluster"]["name"] == "prod" and status["nodes"][1]["addresses"][1] == other
+
+
+@pytest.mark.parametrize("dialog, form", [("rotate-key", {}), ("remove-node", {"NODE": "n3"})])
+def test_a_command_that_ends_all_sessions_is_shown_to_its_end(
+    browser: Browser, three: Cluster, dialog: str, form: dict[str, str]
+) -> None:
+    three.kill(3)
+    wait_until(lambda: three.members(1) == [1, 2], "n3 is offline")
+    text = change(browser, dialog, **form)
+    assert "Log in again" in text and "could be replaced" not in text and "could not be read" not in text
+    assert browser.get("/").headers["location"] == "/login"
+    with pytest.raises(Denied), three.client(2) as client:
+        client.renew_session(browser.cookies[COOKIE])
 
 
 def test_a_node_continues_alone_after_a_promise(browser: Browser, three: Cluster) -> None:

@@ -52,7 +52,9 @@ def test_r060_a_host_joins_after_two_clicks_and_a_paste(browser: Browser, two: l
     page.get_by_label("stop its daemon").check()
     page.get_by_role("button", name="Remove").click()
     expect(page.get_by_text("Done", exact=True)).to_be_visible(timeout=PATIENCE)
-    page.get_by_role("link", name="Continue").click()
+    expect(page.get_by_role("link", name="Log in again")).to_be_visible()  # a removal ends all sessions
+    page = log_in(browser, one)
+    page.get_by_role("link", name="Nodes", exact=True).click()
     expect(page.get_by_role("link", name="hp1")).to_be_visible()
     expect(page.get_by_role("link", name="hp2")).to_have_count(0)
 

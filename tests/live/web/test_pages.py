@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.harness.pages import PHONE, Pages, accessibility_faults
+from tests.harness.totp import code_of
 
 pytestmark = pytest.mark.full
 ALL = (
@@ -55,6 +58,29 @@ def test_a_password_logs_in_after_a_wrong_one(pages: Pages) -> None:
         if password == "wrong":
             expect(page.get_by_role("alert")).to_be_visible()
     expect(page.get_by_role("banner")).to_contain_text("anna · Log out")
+
+
+def test_a_viewer_enables_a_second_factor_and_logs_in_on_another_node(pages: Pages) -> None:
+    pages.expect_in_console("403")
+    status, _, problem = pages.cluster.ctl(1, "user", "add", "bert", "--password-file", "-", stdin=b"correct horse")
+    assert status == 0, problem
+    page = pages.open("/", login=("bert", "correct horse"))
+    page.get_by_role("link", name="bert").click()
+    key = page.locator("#key").inner_text()
+    assert accessibility_faults(page) == []
+    page.get_by_label("Your password").fill("correct horse")
+    page.get_by_label("Code from the app").fill(code_of(key))
+    page.get_by_role("button", name="Enable").click()
+    expect(page.get_by_text("Enabled.", exact=True)).to_be_visible()
+    page = pages.open("/", node=2, login=None, **PHONE)
+    for code in ("", code_of(key, time.time() + 30)):
+        page.get_by_label("User").fill("bert")
+        page.get_by_label("Password").fill("correct horse")
+        page.get_by_label("Code").fill(code)
+        page.get_by_role("button", name="Log in").click()
+        if not code:
+            expect(page.get_by_role("alert")).to_be_visible()
+    expect(page.get_by_role("banner")).to_contain_text("bert · Log out")
 
 
 def test_all_pages_are_accessible(pages: Pages) -> None:

@@ -3,6 +3,8 @@
 Root and its group are always admitted. Others need one of these:
 - A section `uidgid` in corosync.conf, or in a file in the directory `uidgid.d`.
 - A key that another program has set. Pacemaker admits its own daemons in this way.
+
+The files and the keys are root's decisions on this host. They give more rights than corosync.conf (docs/security.md).
 """
 
 from __future__ import annotations
@@ -10,7 +12,7 @@ from __future__ import annotations
 import grp
 import pwd
 from asyncio import AbstractEventLoop, TimerHandle
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from clusterd.compat.corosync.cmap.keys import Keys
@@ -40,6 +42,7 @@ class AccessList:
         self._log = log
         self._directory = directory
         self._text = b""
+        self._in_files: Collection[str] = ()  # the keys that the directory defines
         self._problems: list[str] = []
         self.loading = False
         self._watch_until = 0.0
@@ -48,12 +51,15 @@ class AccessList:
     def load(self, text: bytes) -> None:
         """Read the users and groups in this configuration and in the directory, without blocking the event loop."""
         self._text, self.loading = text, True
-        reading = self._loop.run_in_executor(None, configured_ids, text, self._directory)
+        reading = self._loop.run_in_executor(None, self._read, text)
         reading.add_done_callback(lambda done: self._on_loaded(text, *done.result()))
 
-    def _on_loaded(self, text: bytes, ids: dict[str, Value], problems: list[str]) -> None:
+    def _read(self, text: bytes) -> tuple[dict[str, Value], list[str], Collection[str]]:
+        return *configured_ids(text, self._directory), configured_ids(b"", self._directory)[0]
+
+    def _on_loaded(self, text: bytes, ids: dict[str, Value], problems: list[str], in_files: Collection[str]) -> None:
         if text is self._text:
-            self.loading = False
+            self.loading, self._in_files = False, in_files
             self.keys.replace((CONFIGURED,), ids)
             for problem in problems:
                 if problem not in self._problems:
@@ -76,10 +82,21 @@ class AccessList:
         wanted = f"uid.{who.uid}", f"gid.{who.gid}"
         if any(self.keys.get(f"{prefix}{name}") == _ALLOWED for prefix in ("uidgid.", CONFIGURED) for name in wanted):
             return True
+        self._watch_directory()
+        return False
+
+    def trusts(self, who: Credentials) -> bool:
+        """Return True if a file in the directory, or a key that a program has set, admits this user or its group."""
+        for name in (f"uid.{who.uid}", f"gid.{who.gid}"):
+            if f"{CONFIGURED}{name}" in self._in_files or self.keys.get(f"uidgid.{name}") == _ALLOWED:
+                return True
+        self._watch_directory()
+        return False
+
+    def _watch_directory(self) -> None:
         self._watch_until = self._loop.time() + _WATCHED
         if not self.loading and self._pause is None:
             self.load(self._text)
-        return False
 
 
 def configured_ids(text: bytes, directory: Path) -> tuple[dict[str, Value], list[str]]:

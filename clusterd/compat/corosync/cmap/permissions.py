@@ -10,6 +10,8 @@ CANCEL_WAIT = "quorum.cancel_wait_for_all"
 """Programs set this key to 1 to let the cluster continue without the nodes that it waits for."""
 _CONFIGURED = ("logging.", "nodelist.", "quorum.", "store.", "system.", "totem.", "web.")
 _REPORTED = ("config.", "internal_configuration.", "runtime.", "uidgid.config.")
+PROCESS_KEYS = "resources.process."
+"""The keys of libsam. Every admitted program may set them. Other keys can admit users, or name commands."""
 _SETTABLE = (CANCEL_WAIT, "quorum.device.")
 
 

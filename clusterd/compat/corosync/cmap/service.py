@@ -39,6 +39,7 @@ class Cmap:
         self._members = runtime.MemberKeys(self.settings.keys)
         self._access = AccessList(self.settings.keys, loop, programs.log)
         programs.allows = self._access.admits
+        programs.trusts = self._access.trusts
         config = self._node.active_config.config
         self.settings.keys.replace((), {**runtime.service_keys(), **self._configured(config)})
         self._access.load(config.text)
@@ -47,7 +48,7 @@ class Cmap:
         return self._programs.check_access(credentials)
 
     def connect(self, client: Client) -> CmapSession:
-        return CmapSession(client, (self.settings, self._statistics))
+        return CmapSession(client, (self.settings, self._statistics), self._programs.may_control(client.credentials))
 
     # -- events of the node ----------------------------------------------------------------------------------
 

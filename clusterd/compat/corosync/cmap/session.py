@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from clusterd.compat.corosync.cmap.keys import ADD, DELETE, MODIFY, PREFIX, Keys, Tracker, is_valid_name
+from clusterd.compat.corosync.cmap.permissions import PROCESS_KEYS
 from clusterd.compat.corosync.cmap.values import Value, received
 from clusterd.compat.ipc.messages import CsError, request_id, response
 from clusterd.compat.service import Client
@@ -28,6 +29,7 @@ _CHANGE = struct.Struct("=i4xB7xB7xQQ")  # event, new and old type, new and old 
 _BODY = 16  # offset of the first field in a request
 _AFTER_NAME = _BODY + _NAME.size
 _VALUE = _AFTER_NAME + _SET.size
+_CHANGES = (0, 1, 3)  # the ids of the requests that change a key
 _NOTIFY = 9  # the id of events
 _SET_MAP = 10  # the id of the response to request 9
 
@@ -62,9 +64,11 @@ class CmapSession:
     """A program's connection to cmap.
 
     maps: the maps that the program can select by their position. The first one is selected initially.
+    may_control: False if the program may change only PROCESS_KEYS.
     """
 
-    def __init__(self, client: Client, maps: Sequence[Map]) -> None:
+    def __init__(self, client: Client, maps: Sequence[Map], may_control: bool) -> None:
+        self._changeable = "" if may_control else PROCESS_KEYS
         self._client = client
         self._maps = maps
         self._map = maps[0]
@@ -90,6 +94,8 @@ class CmapSession:
         if handle is None or len(message) < size:
             self._client.report_invalid(message)
             self._client.respond(response(0, CsError.INVALID_PARAM))
+        elif request_id(message) in _CHANGES and not _key(message).startswith(self._changeable):
+            self._client.respond(response(request_id(message), CsError.ACCESS))
         else:
             self._client.respond(handle(message))
         return True

@@ -9,20 +9,24 @@ from unittest.mock import Mock
 import pytest
 
 from clusterd.cli.cluster import backup as command
+from clusterd.client import Client
 from clusterd.setup.backup import archive, encryption, saving
+from clusterd.setup.certificate_renewal import renew_certificates
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.setup.test_backup import PRIVATE, PUBLIC
 
 
 @pytest.fixture
-def present(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Ctl:
+def present(ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Ctl:
     """A tree with files, and a private key in tmp_path."""
     monkeypatch.setattr(command, "KEYS", str(tmp_path / "backup-keys"))
     (tmp_path / "key").write_text(PRIVATE)
     ctl("fs", "mkdir", "-p", "priv/lock/old")
     for path, data in (("a", b"1"), ("b", b"1"), ("priv/join-password", b"old")):
         assert ctl("fs", "put", path, stdin=data).status == 0
+    with Client(node.path) as client:
+        renew_certificates(client)
     return ctl
 
 
@@ -128,7 +132,8 @@ def test_changed_files_are_restored_after_a_confirmation(present: Ctl, tmp_path:
     assert asked.out.splitlines() == [
         "create  a",
         "replace  b",
-        "skip     priv/join-password: an old secret or certificate; to restore it, name its path in the command",
+        "skip     priv/join-password: it could bring back a revoked secret or right; "
+        "to restore it, name its path in the command",
     ]
     assert present("fs", "cat", "b").out == "2"
     assert present(*backup, "--dry-run", "--json").json["plan"] == [

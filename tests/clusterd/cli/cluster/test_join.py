@@ -10,6 +10,8 @@ import pytest
 from clusterd.admission import tokens
 from clusterd.cli import steps
 from clusterd.client import Denied, Failed
+from clusterd.client.errors import from_wire
+from clusterd.control.errors import CodeRequired, describe
 from clusterd.setup import certificate_renewal, certificates
 from clusterd.setup.join import JoinAttempt
 from tests.clusterd.cli.conftest import Ctl, Run
@@ -84,12 +86,26 @@ def test_printed_commands_contain_no_secret(ctl: Ctl):
     assert "--token" not in ctl("join-info").out
 
 
+def test_the_code_follows_the_password_on_standard_input(add, monkeypatch: pytest.MonkeyPatch):
+    bodies = []
+
+    def post(_: object, path: str, body: dict[str, object]) -> None:
+        bodies.append(body)
+        raise from_wire(describe(CodeRequired("no code"), 1))
+
+    monkeypatch.setattr(JoinAttempt, "contact_member", lambda _: "prod")
+    monkeypatch.setattr("clusterd.setup.https_client.HttpsClient.post", post)
+    assert "--code-file" in add("--password-file", "-", *TRUSTED, stdin=b"secret\n").err
+    add("--password-file", "-", "--code-file", "-", *TRUSTED, stdin=b"secret\n081 804\n")
+    assert "code" not in bodies[0], "an older member refuses the field"
+    assert (bodies[1]["secret"], bodies[1]["code"]) == ("secret", "081804")
+
+
 def test_token_is_read_from_a_file_or_standard_input(add, tmp_path: Path):
     """The first line counts, so that the whole output of `join-token` can be passed."""
     (tmp_path / "token").write_text(f"{TOKEN}\n\nValid for one host\n")
     assert add("--token-file", str(tmp_path / "token")).sent == [TOKEN]
     assert add("--token-file", "-", stdin=TOKEN.lower().encode()).sent == [TOKEN, TOKEN]
-    assert add("--token", TOKEN).sent == [TOKEN, TOKEN, TOKEN]
     assert add("--password-file", "-", *TRUSTED, stdin=b"secret\n").sent[-1] == "secret"
 
 
@@ -104,12 +120,11 @@ def test_token_is_prompted_for(add, monkeypatch: pytest.MonkeyPatch):
     assert "incomplete token" in add().err
 
 
-@pytest.mark.parametrize("option", ["--token", "--token-file"])
-def test_incomplete_token_is_rejected(add, option: str):
+def test_incomplete_token_is_rejected(add):
     """An incomplete token is rejected instead of being tried as the cluster's password."""
     cut = "GAD2O2ETMM54NXG2NWZSZD6BVY.Y2BEE"
-    done = add(option, cut) if option == "--token" else add(option, "-", stdin=cut.encode())
-    assert (done.status, f"{option}: invalid or incomplete token" in done.err) == (2, True)
+    done = add("--token-file", "-", stdin=cut.encode())
+    assert (done.status, "--token-file: invalid or incomplete token" in done.err) == (2, True)
 
 
 @pytest.mark.parametrize("weak", ["x", "12345678", "lab-n1-n2-n3"])
@@ -128,7 +143,7 @@ def test_only_an_existing_password_is_logged_as_removed(ctl: Ctl, node: ServedNo
     assert node.backend.entries == []
     assert ctl("password", "--password-file", "-", stdin=b"correct horse\n").status == 0
     assert ctl("password", "--remove").status == 0
-    assert [entry["text"].partition(" (by ")[0] for entry in node.backend.entries] == [
-        "the password for adding nodes was changed",
-        "the password for adding nodes was removed",
+    assert [entry["text"].rpartition(": ")[2] for entry in node.backend.entries] == [
+        "added the cluster's password (no second factor)",
+        "removed the cluster's password",
     ]

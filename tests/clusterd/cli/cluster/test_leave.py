@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.admission import totp
 from clusterd.client import Client, Failed
 from clusterd.control.errors import ConfigRefused
 from clusterd.host import disk_probe
@@ -73,7 +74,7 @@ def test_r083_remaining_references_are_listed(ctl: Ctl, without_n3: ServedNode) 
 
 def test_r082_remaining_files_are_listed(ctl: Ctl, without_n3: ServedNode) -> None:
     """The remaining files are listed with the command that removes them. If there are none, nothing is printed."""
-    assert "files" not in ctl("delnode", "n3", "--yes").out
+    assert "The files" not in ctl("delnode", "n3", "--yes").out
     without_n3.backend.config = CONFIG
     ctl("fs", "mkdir", "-p", "nodes/n3/lxc")
     ctl("fs", "put", "nodes/n3/lxc/102.conf", stdin=b"x")
@@ -163,3 +164,45 @@ def test_leave_does_not_begin_on_a_hanging_disk(
     monkeypatch.setattr(leave, "find_membership", lambda _: pytest.fail("it has begun"))
     run = ctl("leave", "--alone", option, "--config", str(tmp_path / "corosync.conf"), "--state", str(tmp_path))
     assert run.status == 1 and "the disk did not respond" in run.err
+
+
+def test_a_plain_cluster_has_little_to_review(ctl: Ctl, without_n3: ServedNode) -> None:
+    guests(without_n3, {})
+    assert [one["code"] for one in ctl("delnode", "n3", "--dry-run", "--json").json["review"]] == ["nodes", "changes"]
+
+
+@pytest.mark.parametrize("option", ["--dry-run", "--yes"])
+def test_what_the_node_could_have_planted_is_listed(ctl: Ctl, without_n3: ServedNode, option: str) -> None:
+    """The node has chosen the names, so they must not reach the terminal as they are."""
+    guests(without_n3, {"102": {"node": "n2", "type": "qemu"}})
+    without_n3.backend.config += "uidgid {\n  gid: 4711\n}\n"
+    files = {
+        "priv/join-password": b"{}",
+        "priv/web/users/eve": totp.with_factor(b"{}", totp.new_factor()),
+        "priv/web/tokens/backdoor": b"{}",
+        "priv/authorized_keys": b"ssh-rsa AAAA root@n3\nssh-rsa BBBB eve\x1b[2J\n",
+        "priv/storage/nas.pw": b"x",
+        "nodes/n1/pveproxy-ssl.key": b"x",
+        "storage.cfg": b"dir: etc\n\tpath /etc\n",
+    }
+    with Client(without_n3.path) as client:
+        for path, data in files.items():
+            client.mkdir(path.rpartition("/")[0] or "priv", parents=True)
+            client.put(path, data)
+    review = ctl("delnode", "n3", "--dry-run", "--json").json["review"]
+    assert {one["code"]: one["names"] for one in review} == {
+        "password": [],
+        "users": ["eve"],
+        "second_factors": ["eve"],
+        "api_tokens": ["backdoor"],
+        "ssh_keys": ["eve\x1b[2J"],
+        "own_certificates": ["n1"],
+        "private_files": ["priv/storage/nas.pw"],
+        "nodes": ["n2"],
+        "uidgid": ["gid 4711"],
+        "storages": ["etc"],
+        "guests": ["102"],
+        "changes": [],
+    }
+    text = ctl("delnode", "n3", option).out
+    assert "# API tokens: backdoor" in text and "\x1b[2J" not in text

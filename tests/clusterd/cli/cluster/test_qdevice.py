@@ -88,7 +88,7 @@ def test_a_failed_step_restores_the_configuration(
 ) -> None:
     """The key stays, so that the next attempt needs no other token."""
     monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
-    run = ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 1 and "the arbiter still does not vote for n2" in run.err
     assert equal_except_version(arbiter.backend.config.encode(), CONFIG.encode())
     assert PATH in arbiter.backend.tree
@@ -103,11 +103,14 @@ def test_a_simultaneous_setup_is_not_undone(
 
     def write_after_another_command(*arguments: Any) -> None:
         monkeypatch.setattr(quorum_device, "_write_credentials", write)
-        assert ctl("qdevice", "setup", host, "--token", TOKEN).status == 0
+        assert ctl("qdevice", "setup", host, "--token-file", "-", stdin=TOKEN.encode()).status == 0
         write(*arguments)
 
     monkeypatch.setattr(quorum_device, "_write_credentials", write_after_another_command)
-    assert "another command has just changed" in ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).err
+    assert (
+        "another command has just changed"
+        in ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).err
+    )
     assert f"host: {host}" in arbiter.backend.config
 
 
@@ -119,7 +122,7 @@ def test_a_failed_rollback_is_reported(ctl: Ctl, arbiter: ServedNode, monkeypatc
 
     monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
     monkeypatch.setattr(device_section, "restore_device", refuse)
-    run = ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 1 and "the previous settings are not restored: the cluster has changed" in run.out
 
 
@@ -132,9 +135,12 @@ def test_a_failed_change_keeps_a_valid_key(
     made = [credentials(authority), credentials(authority if is_same else None)]
     given = iter(made)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: next(given))
-    assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
-    assert ctl("qdevice", "setup", "10.0.0.9" if is_same else "10.0.0.8", "--token", TOKEN).status == 1
+    assert (
+        ctl("qdevice", "setup", "10.0.0.9" if is_same else "10.0.0.8", "--token-file", "-", stdin=TOKEN.encode()).status
+        == 1
+    )
     stored = DeviceCredentials.decode(bytes(arbiter.backend.tree[PATH]["data"]))
     assert stored == made[1 if is_same else 0]
     assert "host: 10.0.0.9" in arbiter.backend.config
@@ -167,7 +173,9 @@ def test_a_provisional_key_is_confirmed_last_or_leaves_no_trace(
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: replace(credentials(), provisional=True))
     monkeypatch.setattr(arbiter_enrollment, "confirm", confirm)
     monkeypatch.setattr(quorum_device, "_without_vote", without_vote)
-    assert (ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0) == (failure is None)
+    assert (ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0) == (
+        failure is None
+    )
     assert (state(), confirmed) == (((False, False), []) if failure else ((True, True), [(True, True)]))
     assert (guardians, after_kill) == ([], [(False, False)] * (failure == "killed"))
 
@@ -191,7 +199,7 @@ def test_a_setup_that_is_killed_in_its_last_step_is_completed_or_undone(
     monkeypatch.setattr(guard, "clean_up_if_killed", lambda clean_up: guardians.append(clean_up) or guardians.clear)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: replace(credentials(), provisional=True))
     monkeypatch.setattr(arbiter_enrollment, "confirm", confirm)
-    ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert after_kill == [(2, is_accepted)]
 
 
@@ -201,7 +209,7 @@ def test_a_repetition_confirms_the_key_that_a_power_failure_has_left(
     """The arbiter votes for a provisional key too, so the setup looks complete."""
     confirmed = []
     monkeypatch.setattr(arbiter_enrollment, "confirm", lambda *_: confirmed.append(True))
-    assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     assert "would be set up" in ctl("qdevice", "setup", "10.0.0.9", "--dry-run").out and not confirmed
     assert "Done." in ctl("qdevice", "setup", "10.0.0.9").out and confirmed
 
@@ -210,7 +218,7 @@ def test_an_interruption_after_the_last_step_is_no_failure(
     ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(quorum_device, "renew_key", lambda _: signal.raise_signal(signal.SIGINT))
-    run = ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 0 and "Done." in run.out
 
 
@@ -220,9 +228,9 @@ def test_a_dry_run_checks_the_token(ctl: Ctl, arbiter: ServedNode, monkeypatch: 
 
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: pytest.fail("the token was used"))
     words = ("qdevice", "setup", "10.0.0.9", "--dry-run")
-    assert (ctl(*words).status, ctl(*words, "--token", TOKEN).status) == (2, 0)
+    assert (ctl(*words).status, ctl(*words, "--token-file", "-", stdin=TOKEN.encode()).status) == (2, 0)
     monkeypatch.setattr(arbiter_enrollment, "check_token", refuse)
-    assert (ctl(*words, "--token", TOKEN).status, arbiter.backend.config) == (8, CONFIG)
+    assert (ctl(*words, "--token-file", "-", stdin=TOKEN.encode()).status, arbiter.backend.config) == (8, CONFIG)
 
 
 def test_a_key_of_other_nodes_is_not_used(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -235,16 +243,16 @@ def test_a_key_of_other_nodes_is_not_used(ctl: Ctl, arbiter: ServedNode, monkeyp
 
 def test_mistyped_arguments_are_named(ctl: Ctl, arbiter: ServedNode) -> None:
     """The message names what was typed, not a line of a file that does not contain it."""
-    wrong = ctl("qdevice", "setup", "10.0.0.9.1", "--token", TOKEN)
+    wrong = ctl("qdevice", "setup", "10.0.0.9.1", "--token-file", "-", stdin=TOKEN.encode())
     assert wrong.status == 2 and "10.0.0.9.1 is neither an IP address nor a host name" in wrong.err
-    wrong = ctl("qdevice", "setup", "10.0.0.9", "--tie-breaker", "7", "--token", TOKEN)
+    wrong = ctl("qdevice", "setup", "10.0.0.9", "--tie-breaker", "7", "--token-file", "-", stdin=TOKEN.encode())
     assert wrong.status == 2 and "--tie-breaker: no node has the id 7 (the nodes have 1, 2 and 3)" in wrong.err
     assert arbiter.backend.config == CONFIG
 
 
 def test_an_arbiter_without_votes(ctl: Ctl, arbiter: ServedNode) -> None:
     """Three nodes need no vote from it. Two nodes lack it only until their change is complete."""
-    assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     status = arbiter.backend.status()
     device = {**status["qdevice"], "votes": 0}
     arbiter.backend.status = lambda: {**status, "qdevice": device}
@@ -262,7 +270,7 @@ def test_a_host_without_an_arbiter(ctl: Ctl, monkeypatch: pytest.MonkeyPatch) ->
 
 def test_the_record_is_only_shown_if_it_matters(ctl: Ctl, arbiter: ServedNode) -> None:
     """A majority has all writes. The arbiter keeps its old record then, so it would name a wrong node."""
-    assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     arbiter.backend.device()["witness"]["holders"] = [1]
     assert "Newest writes" not in ctl("qdevice", "status").out
     arbiter.backend.members = [1]
@@ -281,7 +289,7 @@ def test_a_second_interruption_does_not_stop_the_rollback(
 
     monkeypatch.setattr(quorum_device, "_without_vote", lambda _: signal.raise_signal(signal.SIGINT))
     monkeypatch.setattr(device_section, "restore_device", interrupted)
-    run = ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 130 and "restoring the previous settings" in run.out
     assert equal_except_version(arbiter.backend.config.encode(), CONFIG.encode())
     assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
@@ -295,15 +303,15 @@ async def refuse(text: bytes, version: int, dry_run: bool) -> Any:
 def test_problems_are_found_first(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Offline nodes, old versions and unreachable arbiters are named before a token is used."""
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: pytest.fail("the token was used"))
-    words = ("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    words = ("qdevice", "setup", "10.0.0.9", "--token-file", "-")
     arbiter.backend.members = [1, 2]
-    assert "all nodes must be online, but n3 is offline" in ctl(*words).err
+    assert "all nodes must be online, but n3 is offline" in ctl(*words, stdin=TOKEN.encode()).err
     arbiter.backend.members = [1, 2, 3]
     monkeypatch.setattr(quorum_device, "_level", lambda client, name: 2 if name == "n2" else DEVICE_LEVEL)
-    assert "n2 is running a version without support for arbiters" in ctl(*words).err
+    assert "n2 is running a version without support for arbiters" in ctl(*words, stdin=TOKEN.encode()).err
     monkeypatch.setattr(quorum_device, "_level", lambda client, name: DEVICE_LEVEL)
     monkeypatch.setattr(arbiter.backend, "configure", refuse)
-    assert "quorum.device is not compatible with auto_tie_breaker" in ctl(*words).err
+    assert "quorum.device is not compatible with auto_tie_breaker" in ctl(*words, stdin=TOKEN.encode()).err
 
 
 @pytest.mark.parametrize(
@@ -328,7 +336,7 @@ def test_an_unsuitable_address_is_explained(
         ]
 
     monkeypatch.setattr(arbiter.backend.arbiter_check, "from_all", from_all)
-    run = ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN)
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status in (1, 2) and message in run.err
     assert "n2 belongs to n2" in ctl("qdevice", "setup", "n2").err
 
@@ -368,9 +376,8 @@ def test_the_token_can_come_from_standard_input(ctl: Ctl, arbiter: ServedNode, m
         raise Denied("no")
 
     monkeypatch.setattr(arbiter_enrollment, "enroll", enroll)
-    for option in ("--token", "--token-file"):
-        assert ctl("qdevice", "setup", "10.0.0.9", option, "-", stdin=f"{TOKEN.lower()}\n".encode()).status == 8
-    assert seen == [TOKEN, TOKEN]
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=f"{TOKEN.lower()}\n".encode()).status == 8
+    assert seen == [TOKEN]
     assert "clusterctl qdevice setup 10.0.0.9 --token-file FILE" in ctl("qdevice", "setup", "10.0.0.9").err
 
 
@@ -398,7 +405,7 @@ def test_a_corosync_qnetd_needs_signed_files(
 
 def test_a_removed_nodes_key_is_replaced(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """`delnode` replaces the key for the arbiter. Without an answer of the arbiter, clusterd repeats this later."""
-    assert ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status == 0
+    assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     before = arbiter.backend.tree[PATH]["data"]
     monkeypatch.setattr(quorum_device, "node_keys", lambda _: frozenset({b"\x02" * 32}))
     made = ctl("updatecerts").out
@@ -428,4 +435,4 @@ def test_setup_ends_with_the_settled_prediction(ctl: Ctl, arbiter: ServedNode, m
     arbiter.backend.status = predicting
     monkeypatch.setattr(quorum_device, "change_device_votes", last_step)
     monkeypatch.setattr(quorum_device, "renew_key", lambda _: None)
-    assert (ctl("qdevice", "setup", "10.0.0.9", "--token", TOKEN).status, obstacles) == (0, [])
+    assert (ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status, obstacles) == (0, [])

@@ -42,6 +42,7 @@ def test_dry_run_prints_plan_and_changes_nothing(lost: Ctl, node: ServedNode) ->
         "missing n2: last seen",
         "online n1 (this node): revision 1",
         "Writes may be lost: n2 and n3 made up a majority",
+        "the old secret is valid again",
         "remove n2 and n3 from the configuration",
         "n2 and n3 are switched off and will stay off",
         "clusterctl recover --yes 1",
@@ -129,14 +130,6 @@ def test_remaining_steps_are_printed(lost: Ctl, node: ServedNode) -> None:
     assert answer.status == 1
     assert "pending  n2 could not be removed: busy\nTo complete the recovery, " in answer.out
     assert "clusterctl delnode NAME" in answer.out
-
-
-def test_log_names_user_and_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The user and address come from the login environment."""
-    environment: dict[str, Any] = {"SUDO_USER": "anna", "SSH_CONNECTION": "192.0.2.7 50000 192.0.2.1 22"}
-    for name, value in environment.items():
-        monkeypatch.setenv(name, value)
-    assert recover._operator().endswith("(sudo by anna) from 192.0.2.7")
 
 
 @pytest.mark.parametrize("options", [("--dry-run",), ("--yes", "1")])

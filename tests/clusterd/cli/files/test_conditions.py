@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.clusterd.cli.conftest import Ctl
-from tests.clusterd.conftest import ServedNode
 
 
 def test_a_file_is_removed_only_at_the_expected_revision(ctl: Ctl):
@@ -20,16 +17,3 @@ def test_a_renamed_file_can_leave_others_alone(ctl: Ctl):
     ctl("fs", "put", "b", stdin=b"2")
     assert ctl("fs", "mv", "-n", "a", "b").status == 6 and ctl("fs", "cat", "b").status == 0
     assert "a  moved to c" in ctl("fs", "mv", "-n", "a", "c").out
-
-
-def test_changes_by_web_users_are_in_the_cluster_log(ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
-    """Those of programs on the nodes are not, because there are too many."""
-    ctl("fs", "mkdir", "d")
-    monkeypatch.setenv("CLUSTERD_USER", "anna")
-    monkeypatch.setenv("CLUSTERD_ADDRESS", "192.0.2.7")
-    ctl("fs", "mv", "d", "e")
-    ctl("fs", "rm", "e")
-    assert [(entry["text"], entry["user"]) for entry in node.backend.entries] == [
-        ("d was renamed to e (by anna from 192.0.2.7)", "anna@pve"),
-        ("e was deleted (by anna from 192.0.2.7)", "anna@pve"),
-    ]

@@ -80,7 +80,6 @@ def test_restores_all_but_changed_files(present: Ctl, aside: Path) -> None:
         "other": "other",
         "same": "same",
     }
-    assert f"{ID}: 2 quarantined entries were restored (by " in present("log").out
     assert present("fs", "cat", "d/deep", "--json").json["data"] == "AP8="
     assert present("fs", "cat", "other").out == "theirs"
     assert present("fs", "cat", "corosync.conf").status == 7
@@ -158,10 +157,23 @@ def test_conflicting_options(present: Ctl, aside: Path, words: list[Any]) -> Non
         "priv/pve-root-ca.key",
         "pve-root-ca.pem",
         "nodes/n1/pve-ssl.key",
+        "nodes/n1/pveproxy-ssl.pem",
+        "nodes/n1/ssh_known_hosts",
+        "nodes/n1/priv/anything",
+        "priv/web/tokens/old",
+        "priv/a-future-feature",
+        "authkey.pub.old",
+        "user.cfg",
+        "corosync.conf.new",
     ],
 )
 def test_old_secrets_are_restored_only_by_name(path: str) -> None:
     """Used tokens, removed passwords and replaced authorities must not become valid again by accident."""
     assert "to restore it, name its path in the command" in exclusion_reason(path, [])
     assert not exclusion_reason(path, [path])
-    assert not exclusion_reason("priv/notes", [])
+    assert exclusion_reason(path, ["", "priv", path.rpartition("/")[0]])
+
+
+@pytest.mark.parametrize("path", ["priv", "nodes/n1/priv", "private", "storage.cfg", "nodes/n1/qemu-server/100.conf"])
+def test_ordinary_files_need_no_name(path: str) -> None:
+    assert not exclusion_reason(path, [])

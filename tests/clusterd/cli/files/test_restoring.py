@@ -33,7 +33,7 @@ def old_directory(path: str) -> DiscardedEntry:
 
 def restore(client: Client, *chosen: DiscardedEntry, overwrite: bool = True) -> Restoration:
     done = Restoration(chosen, [], overwrite)
-    done.run(client, current_entries(client), "{} restored")
+    done.run(client, current_entries(client))
     return done
 
 
@@ -47,7 +47,7 @@ def test_a_write_after_the_comparison_is_kept(client: Client, path: str) -> None
     current = current_entries(client)
     revision = client.put(path, b"newer")["revision"]
     done = Restoration([old_file(path)], [], overwrite=True)
-    done.run(client, current, "")
+    done.run(client, current)
     assert (results(done), done.status, client.cat(path)["data"]) == ([("other", revision)], 6, b"newer")
 
 

@@ -73,7 +73,7 @@ def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 def test_measures_another_host(ctl: Ctl, node: ServedNode):
     """Addresses are assigned to the links in order, unless their ports identify the links."""
-    run = ctl("check-network", "10.0.0.9", "10.0.1.9", "--code", CODE.lower(), "--json")
+    run = ctl("check-network", "10.0.0.9", "10.0.1.9", "--code-file", "-", "--json", stdin=CODE.lower().encode())
     assert run.status == 0
     (targets, secret, seconds) = node.backend.network.asked[0]
     assert secret == one_time_code.code_secret(CODE) and seconds == 1.0
@@ -81,7 +81,7 @@ def test_measures_another_host(ctl: Ctl, node: ServedNode):
         {"name": "10.0.0.9", "address": "10.0.0.9", "port": 5405, "link": 0},
         {"name": "10.0.1.9", "address": "10.0.1.9", "port": 5406, "link": 1},
     ]
-    ctl("check-network", "10.0.1.9:5406", "[fd00::9]:5405", "--code", CODE)
+    ctl("check-network", "10.0.1.9:5406", "[fd00::9]:5405", "--code-file", "-", stdin=CODE.encode())
     assert [(each["address"], each["port"], each["link"]) for each in node.backend.network.asked[1][0]] == [
         ("10.0.1.9", 5406, 1),
         ("fd00::9", 5405, 0),
@@ -96,7 +96,7 @@ def test_code_is_read_from_standard_input(ctl: Ctl, node: ServedNode):
 
 def test_listen(ctl: Ctl, node: ServedNode):
     """--listen prints the command for the other host, then the received packets. With --json, each is one object."""
-    run = ctl("check-network", "--listen", "--code", CODE)
+    run = ctl("check-network", "--listen", "--code-file", "-", stdin=CODE.encode())
     assert run.status == 0
     code, *lines = run.out.splitlines()
     assert code == CODE and CODE not in "".join(lines)  # not in the command, which other users could read
@@ -113,19 +113,22 @@ def test_listen(ctl: Ctl, node: ServedNode):
     "line, told",
     [
         ("10.0.0.9", "run `clusterctl check-network 10.0.0.9 --code-file FILE`"),
-        (f"--code {CODE}", "missing argument ADDR"),
-        ("10.0.0.9 --code A7QM-3FDA", "a code has 16 letters and digits"),
+        ("--code-file -", "missing argument ADDR"),
         ("--links 0", "--links and --ports require --listen"),
         ("--listen --links 0", "--listen uses the ports of the running clusterd"),
         ("--listen --links 0 --ports 5405", "--links and --ports cannot be combined"),
-        (f"1.1.1.1 1.1.1.2 1.1.1.3 --code {CODE}", "3 addresses given, but this node has 2 links"),
-        (f"fd00::1 fd00::2 fd00::3 --code {CODE}", "3 addresses given, but this node has 2 links"),
+        ("1.1.1.1 1.1.1.2 1.1.1.3 --code-file -", "3 addresses given, but this node has 2 links"),
+        ("fd00::1 fd00::2 fd00::3 --code-file -", "3 addresses given, but this node has 2 links"),
         ("--seconds 600", "--seconds: the maximum is 60 per path"),
-        (f"1.1.1.1:a --code {CODE}", "1.1.1.1:a: invalid UDP port a"),
+        ("1.1.1.1:a --code-file -", "1.1.1.1:a: invalid UDP port a"),
     ],
 )
 def test_usage_errors(ctl: Ctl, line: str, told: str):
-    """The command exits 2. The message does not repeat an almost correct code."""
-    run = ctl("check-network", *line.split())
-    assert run.status == 2
-    assert told in run.err and "A7QM" not in run.err
+    """The command exits 2."""
+    run = ctl("check-network", *line.split(), stdin=CODE.encode())
+    assert run.status == 2 and told in run.err
+
+
+def test_an_almost_correct_code_is_not_repeated(ctl: Ctl):
+    run = ctl("check-network", "10.0.0.9", "--code-file", "-", stdin=b"A7QM-3FDA")
+    assert run.status == 2 and "a code has 16 letters and digits" in run.err and "A7QM" not in run.err

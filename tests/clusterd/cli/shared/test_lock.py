@@ -54,7 +54,7 @@ def test_lock_that_is_taken(ctl: Ctl, node: ServedNode):
         shaped("leases", ctl("lock", "list", "--json").json)
         assert "why" in ctl("lock", "list").out
         assert "taken from n1 (why)" in ctl("lock", "release", "a").out
-        assert "the lock a was taken from n1 (by " in ctl("log").out
+        assert ": took the lock a from n1" in ctl("log").out
         assert ctl("lock", "release", "a").status == 7
     assert ctl("lock", "list").out == "no locks are held\n"
 

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admission import password
+from clusterd.admission import password, totp
 from clusterd.admission.web_users import ApiToken, token_path, user_path, user_role
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
+from tests.harness.totp import code_of
 
 
 @pytest.fixture
@@ -25,7 +26,10 @@ def test_a_user_is_added_listed_and_removed(ctl: Ctl, node: ServedNode, secret: 
     file = node.backend.tree[user_path("anna")]["data"]
     assert user_role("anna", file) == "viewer" and password.matches("copper-kettle-41", file)
     listed = ctl("user", "list", "--json").json["users"]
-    assert listed == [{"name": "admin", "role": "admin"}, {"name": "anna", "role": "viewer"}]
+    assert listed == [
+        {"name": "admin", "role": "admin", "totp": False},
+        {"name": "anna", "role": "viewer", "totp": False},
+    ]
     assert "already exists" in ctl("user", "add", "anna", "--password-file", secret).out
     assert ctl("user", "add", "anna", "--role", "admin", "--password-file", secret).status == 6
     ctl("user", "remove", "anna")
@@ -38,6 +42,30 @@ def test_a_new_password_keeps_the_role(ctl: Ctl, node: ServedNode, secret: str, 
     ctl("user", "password", "anna", "--password-file", secret)
     file = node.backend.tree[user_path("anna")]["data"]
     assert user_role("anna", file) == "admin" and password.matches("another-kettle-42", file)
+
+
+@pytest.mark.parametrize("name, change", [("anna", ("user", "password", "anna")), ("admin", ("password",))])
+def test_a_second_factor_needs_a_code_and_survives_a_new_password(
+    ctl: Ctl, node: ServedNode, secret: str, monkeypatch: pytest.MonkeyPatch, name: str, change: tuple[str, ...]
+):
+    factor = totp.new_factor()
+    monkeypatch.setattr(totp, "new_factor", lambda: factor)
+    monkeypatch.setattr(password, "_N", 2)
+    ctl("user", "add", "anna", "--password-file", secret)
+    ctl("password", "--password-file", secret)
+
+    def listed() -> list[str]:
+        return [one["name"] for one in ctl("user", "list", "--json").json["users"] if one["totp"]]
+
+    assert "code is wrong" in ctl("user", "enable-totp", name, stdin=code_of(factor.key, 0).encode()).err
+    assert listed() == []
+    assert f"secret={factor.key}" in ctl("user", "enable-totp", name, stdin=code_of(factor.key).encode()).out
+    assert "already" in ctl("user", "enable-totp", name).out
+    assert ctl(*change, "--password-file", "-", stdin=b"another-kettle-42").status == 0
+    assert listed() == [name]
+    ctl("user", "reset-totp", name)
+    assert password.matches("another-kettle-42", node.backend.tree[user_path(name)]["data"])
+    assert "already" in ctl("user", "reset-totp", name).out
 
 
 def test_an_api_token_is_shown_once(ctl: Ctl, node: ServedNode):

@@ -70,9 +70,9 @@ class CompatNode:
         self.node = memory.hosts[number].node
         self.admin = SimpleNamespace()
         self.logged: list[str] = []
-        local = SimpleNamespace(log_as_daemon=self.logged.append)
-        backend = SimpleNamespace(views=views_of(memory, self.node), admin=self.admin, local=local)
+        backend = SimpleNamespace(views=views_of(memory, self.node), admin=self.admin)
         self.programs = CompatServices(self.node, cast(Any, backend), SilentLog())
+        self.programs.record = lambda caller, topic, text: self.logged.append(text)
         self._reported = 0
         self.pass_events()
         created = {name: SERVICES["corosync"][name] for name in ("quorum", "votequorum", "cfg")}

@@ -122,7 +122,7 @@ def test_expected_votes_are_set_as_by_clusterctl(node: CompatNode):
 
     assert asyncio.run(run()) == (CsError.OK, b"")
     assert other.events() == [(EXPECTED_CHANGED, struct.pack("=QI4x", CONTEXT, 5))]
-    assert node.logged == ["program set expected votes to 5"]
+    assert node.logged == ["set expected votes to 5, with program"]
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,6 @@ import pytest
 from clusterd.compat.ipc import connection, server
 from clusterd.compat.ipc.handover import Kind, Request, private_socket
 from clusterd.compat.listener import handshake
-from clusterd.compat.listener.handshake import NameTaken
 from clusterd.compat.service import Credentials
 from clusterd.control.server.credentials import Peer
 from tests.clusterd.compat.ipc.libqb import LibqbClient
@@ -276,12 +275,6 @@ async def test_files_are_removed_when_a_program_ends(tmp_path: Path) -> None:
         (await connect(running)).close()
         await wait_until_async(lambda: running.services.closed)
         await wait_until_async(lambda: not list(place.iterdir()))
-
-
-async def test_taken_name_is_reported(tmp_path: Path) -> None:
-    async with site(tmp_path) as running:
-        with pytest.raises(NameTaken, match="another process already accepts programs"):
-            handshake.listen(running.service.name)
 
 
 async def test_other_users_cannot_pass_programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,23 +17,25 @@ from clusterd.compat.ipc.messages import RESPONSE_HEADER
 from clusterd.compat.pve2 import guest_properties
 from clusterd.compat.pve2.service import Pve2
 from clusterd.compat.service import Credentials
+from clusterd.control.server.credentials import Authority
 from tests.clusterd.compat.fake_client import FakeClient
 from tests.clusterd.handlers.test_node_values import Wired
 from tests.clusterd.memory import MemoryCluster
 
 VERSION, MEMBERS, GUESTS, SET, GET, CONFIG, LOG, READ_LOG, UNUSED, RRD, PROPERTY, TOKEN, PROPERTIES = range(1, 14)
 READER = grp.getgrnam("www-data").gr_gid
+BESIDE_PROXMOX = Authority(proxy=READER)
 PID = 4711
 
 
 class Node:
     """A node in memory, and the service that programs on it connect to."""
 
-    def __init__(self) -> None:
+    def __init__(self, authority: Authority = BESIDE_PROXMOX) -> None:
         self.memory = MemoryCluster(1)
         self.memory.run(3.0)
         self.wired = Wired(self.memory, 1)
-        self.service = Pve2(cast(Any, SimpleNamespace(node=self.wired.node, backend=self.wired)))
+        self.service = Pve2(cast(Any, SimpleNamespace(node=self.wired.node, backend=self.wired, authority=authority)))
         self._changes = 0
 
     def write(self, path: str, data: bytes, offset: int = 0) -> None:

@@ -243,8 +243,9 @@ def test_pacemaker_does_not_wait_for_a_node_without_it(host: OldHost, monkeypatc
 
 
 def add_logfile(host: OldHost) -> None:
-    with host.place.config.open("ab") as file:
-        file.write(b"logging {\nto_logfile: yes\nlogfile: /none/corosync.log\n}\n")
+    for path in (host.place.config, old_config.ORIGINAL):  # a path that is new since the import would be omitted
+        with path.open("ab") as file:
+            file.write(b"logging {\nto_logfile: yes\nlogfile: /none/corosync.log\n}\n")
 
 
 def add_node(host: OldHost) -> None:

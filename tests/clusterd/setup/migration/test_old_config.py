@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from clusterd.config import amend
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.setup.migration import old_config
@@ -70,3 +72,13 @@ def test_root_runs_no_heuristic_that_was_added_since() -> None:
     changed = old_config.convert(old, KEYS, {}).replace(b"exec_old", b"exec_new: /tmp/x\nexec_old")
     back = old_config.convert_back(changed, old)
     assert b"exec_old" in back and b"exec_new" not in back
+
+
+@pytest.mark.parametrize("other", [b"", b"exec_new: /tmp/x\n"], ids=["alone", "with a deeper change"])
+def test_root_opens_no_path_that_was_changed_since(other: bytes) -> None:
+    """corosync would append its log to any file."""
+    device = b"device {\nmodel: net\nnet {\nhost: pi\n}\nheuristics {\nexec_old: /bin/true\n}\n}"
+    old = OLD.replace(b"two_node: 1", device) + b"logging {\nlogfile: /var/log/own\n}\n"
+    changed = old_config.convert(old, KEYS, {}).replace(b"/var/log/own", b"/root/.bashrc")
+    back = old_config.convert_back(changed.replace(b"exec_old", other + b"exec_old"), old)
+    assert b"/var/log/own" in back and b"bashrc" not in back

@@ -52,7 +52,7 @@ class Cmap:
         self.cancelled = 0
         self.settings, self.other = (Settings(self.cancel, logging.getLogger("cmap")) for _ in range(2))
         self.client = FakeClient()
-        self.session = CmapSession(self.client, (self.settings, self.other))
+        self.session = CmapSession(self.client, (self.settings, self.other), may_control=True)
 
     def cancel(self) -> None:
         self.cancelled += 1

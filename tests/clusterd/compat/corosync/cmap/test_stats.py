@@ -66,7 +66,7 @@ class Statistic:
         self.loop = FakeLoop()
         self.client = FakeClient()
         self.statistics = Statistics(lambda: dict(self.values), cast(Any, self.loop))
-        self.session = CmapSession(self.client, (self.statistics,))
+        self.session = CmapSession(self.client, (self.statistics,), may_control=True)
 
     def __call__(self, message: bytes) -> tuple[int, bytes]:
         return call(self.session, self.client, message)

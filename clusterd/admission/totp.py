@@ -1,0 +1,110 @@
+"""Stores and checks a user's second factor: time-based one-time passwords (TOTP, RFC 6238).
+
+The factor is part of the user's password file, which then has "kdf": "scrypt+totp" and "totp": {"key": base32, "step":
+the time step of the code that enabled it}. Because of that "kdf", `password.matches` accepts no password for the file.
+So older nodes refuse the login, and so does all code that checks a password without `PasswordCheck.verify`.
+
+Session tickets are signed together with the file. Enabling or removing the factor therefore ends the user's sessions.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import json
+import os
+from typing import Any, NamedTuple
+
+from cryptography.hazmat.primitives.hashes import SHA1
+from cryptography.hazmat.primitives.twofactor.totp import TOTP
+
+STEP = 30
+"""Seconds after which the code changes."""
+DIGITS = 6
+_SKEW = 1
+"""Steps by which the clock of the user's device may differ."""
+_KEY_BYTES = 20
+_KDF, _PLAIN_KDF = "scrypt+totp", "scrypt"
+
+
+class Factor(NamedTuple):
+    """A second factor.
+
+    key:  the secret that the user's device has too, in base32.
+    step: codes up to this time step are no longer valid.
+    """
+
+    key: str
+    step: int = 0
+
+    def find_step(self, code: str, now: float) -> int | None:
+        """Return the time step of a code, or None if it is not valid now. A damaged key accepts no code.
+
+        code: as typed; spaces are ignored.
+        now:  Unix time.
+        """
+        given, present = "".join(code.split()).encode("utf-8", "replace"), int(now // STEP)
+        try:
+            generator = self._generator()
+        except ValueError:
+            return None
+        steps = range(max(self.step + 1, present - _SKEW), present + _SKEW + 1)
+        return max(
+            (step for step in steps if hmac.compare_digest(generator.generate(step * STEP), given)), default=None
+        )
+
+    def format_uri(self, user: str, cluster: str) -> str:
+        """Return the `otpauth` URI for an authenticator app. It contains the key."""
+        return self._generator().get_provisioning_uri(f"{user}@{cluster}", "clusterd")
+
+    def _generator(self) -> TOTP:
+        return TOTP(base64.b32decode(self.key), DIGITS, SHA1(), STEP)  # many apps know no other parameters
+
+    def __repr__(self) -> str:
+        return f"Factor(step={self.step})"
+
+
+def new_factor() -> Factor:
+    return Factor(base64.b32encode(os.urandom(_KEY_BYTES)).decode())
+
+
+def read_factor(file: bytes) -> Factor | None:
+    """Return the factor in a password file, or None if it has none. A damaged factor accepts no code."""
+    fields = _fields(file)
+    if fields.get("kdf") != _KDF:
+        return None
+    try:
+        return Factor(str(fields["totp"]["key"]), int(fields["totp"]["step"]))
+    except (ValueError, TypeError, KeyError, OverflowError):
+        return Factor("")
+
+
+def with_factor(file: bytes, factor: Factor | None) -> bytes:
+    """Return a password file with this factor, or without any.
+
+    The result differs from all earlier files, so that no session from before the factor becomes valid again.
+    """
+    fields = {**_fields(file), "kdf": _PLAIN_KDF, "nonce": os.urandom(8).hex()}
+    fields.pop("totp", None)
+    if factor is not None:
+        fields |= {"kdf": _KDF, "totp": factor._asdict()}
+    return json.dumps(fields).encode() + b"\n"
+
+
+def keep_factor(old: bytes, new: bytes) -> bytes:
+    """Return the password file `new` with the factor of `old`."""
+    factor = read_factor(old)
+    return new if factor is None else with_factor(new, factor)
+
+
+def password_part(file: bytes) -> bytes:
+    """Return the file against which the password alone can be matched."""
+    return file if read_factor(file) is None else with_factor(file, None)
+
+
+def _fields(file: bytes) -> dict[str, Any]:
+    try:
+        fields = json.loads(file)
+    except (ValueError, RecursionError):
+        return {}
+    return fields if isinstance(fields, dict) else {}

@@ -1,0 +1,22 @@
+"""Reports what the group of `uidgid` could do up to version 0.3.0, and no longer can."""
+
+from __future__ import annotations
+
+from clusterd.cli.doctor.finding import Finding
+from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.cli.output import printable
+
+
+def rights(facts: NodeFacts) -> Finding | None:
+    """Describe the rights of the configured group. Having such a group is no reason for a warning."""
+    from clusterd.config.parser import Problems, parse
+
+    sections = parse((facts.active_text or "").encode(), Problems()).named("uidgid")
+    groups = [key.value for section in sections for key in section.keys if key.name == "gid"]
+    if not groups:
+        return None
+    text = (
+        f"members of {printable(' or '.join(groups))} may change ordinary files and use locks. They can no longer "
+        "change the cluster's configuration, guests, storages or Proxmox VE's files, nor read the keys of nodes"
+    )
+    return Finding("ok", text, "They need sudo for that, or an API token with the role admin")

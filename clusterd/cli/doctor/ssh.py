@@ -1,0 +1,23 @@
+"""Checks that the cluster's files do not decide who may log in as root."""
+
+from __future__ import annotations
+
+from clusterd.cli.doctor.finding import Finding, ok, skipped, warning
+from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.control.codes import DEFAULT_SOCKET
+
+
+def root_keys(facts: NodeFacts) -> Finding:
+    """Look for the links into the tree that `updatecerts --ssh` of version 0.3 has created."""
+    from clusterd.setup import ssh_host
+
+    if facts.lab or facts.options.socket != DEFAULT_SOCKET:
+        return skipped("only checked for the host's own daemon")
+    try:
+        links = ssh_host.find_old_links()
+    except PermissionError:
+        return skipped("only root can see root's SSH keys")
+    if links:
+        text = f"{links[-1]} is a link into the cluster's files: the cluster's administrators can become root here"
+        return warning(text, "To replace it with a copy, run: clusterctl updatecerts --ssh")
+    return ok("clusterd has not linked root's keys to the cluster's files")

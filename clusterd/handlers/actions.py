@@ -1,0 +1,247 @@
+"""Decides which requests belong in the record, and puts them into words.
+
+Every operation that needs more than the right to read is recorded, unless UNRECORDED names it. One without a wording
+here appears under its name. Only names, paths and roles are taken from a request; its data may be secret.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+import msgpack
+
+from cfs.tree.leases import DIRECTORY as LEASES
+from cfs.tree.locks import LOCK_DIRECTORY
+from cfs.tree.permissions import is_key, is_private, is_reserved, may_contain_private
+from clusterd.control import requests as ask
+from clusterd.control.log_kinds import Topic
+from clusterd.control.operation import Operation
+
+UNRECORDED = {
+    "qdevice_check": "only measures",
+    "probe": "only measures",
+    "probe_listen": "only measures",
+    "probe_members": "only measures",
+    "verify_store": "only checks",
+    "join_check": "only checks",
+    "join_measure": "only measures",
+    "web_identity": "the web service reads its own key",
+    "web_renew": "continues a session",
+    "group_join": "changes nothing",
+    "lab_cuts": "exists only in labs",
+    "log_write": "is an entry itself",
+    "join": "writes its own entry, with the node's id",
+    "join_back": "writes its own entry",
+    "recover": "writes its own entry before it starts",
+}
+"""Operations that get no entry of this kind, each with the reason."""
+USERS, TOKENS, PASSWORD = "priv/web/users", "priv/web/tokens", "priv/join-password"
+GUESTS_GROUP = "clusterd-guests"
+_NAMED = {USERS: "the user {}", TOKENS: "the API token {}", "priv/join-token": "a join token"}
+_BUSY = ("nodes/", "ha/", "reserved-ids")  # the guests' daily changes must not use up the allowance for users and keys
+_HEARTBEATS = ("lrm_status", "manager_status")  # Proxmox VE writes them every few seconds
+_GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby")
+_ROUTINE = (ask.Lease, ask.SetValue)
+_CONFIGURING = {
+    "configure": "change the configuration",
+    "reload": "reload the configuration",
+    "config_back": "roll back the configuration",
+}
+_FIXED: dict[str, tuple[Topic, str]] = {
+    "key_rotate": ("change", "replace the cluster key"),
+    "web_link": ("change", "create a login link for admin"),
+}
+_PAST = {"read": "read", "set": "set", "write": "wrote", "take": "took", "log": "logged", "send": "sent"}
+_MAX_USER_FILE = 4096  # bytes
+_MAX_LIST = 250  # characters of a list of changes in one entry
+
+Answer = Mapping[str, Any] | None
+"""The answer to a request that has succeeded; None for any other."""
+
+
+class Action(NamedTuple):
+    """Something that a caller does. text: starts with the infinitive of a verb."""
+
+    topic: Topic
+    text: str
+
+    @property
+    def done(self) -> str:
+        """The text in the past tense."""
+        verb, _, rest = self.text.partition(" ")
+        return f"{_PAST.get(verb, verb.removesuffix('e') + 'ed')} {rest}"
+
+
+def is_changing(operation: Operation[Any]) -> bool:
+    """Return True if an operation is recorded for all callers, by its declaration."""
+    return operation.permission not in ("read", "group") and operation.name not in UNRECORDED
+
+
+def is_secret(path: str) -> bool:
+    return is_private(path) or is_key(path)
+
+
+def topic_of(path: str) -> Topic | None:
+    """Return the topic under which a change of this entry is recorded even for local programs, or None."""
+    if not is_reserved(path):
+        return None
+    if is_secret(path):
+        return None if f"{path}/".startswith((f"{LOCK_DIRECTORY}/", f"{LEASES}/")) else "change"
+    if may_contain_private(path) or not path.startswith(_BUSY):
+        return "change"
+    return None if path.rpartition("/")[2].startswith(_HEARTBEATS) else "file"
+
+
+def may_matter(operation: Operation[Any], request: ask.Request, remote: bool) -> bool:
+    """Return False for most requests that have no actions. This is fast, because every request passes here."""
+    if isinstance(request, ask.FileChange | ask.Transaction):
+        return remote or any(map(topic_of, request.touched()))
+    if isinstance(request, ask.SendToGroup):
+        return remote or request.group == GUESTS_GROUP
+    if is_changing(operation):
+        return not getattr(request, "dry_run", False)
+    return remote and bool(request.read())
+
+
+def describe(
+    operation: Operation[Any], request: ask.Request, answer: Answer, remote: bool, trusted: bool
+) -> Iterator[Action]:
+    """Yield what a request has done, or would have done.
+
+    remote:  True if it came through the network. Otherwise, reads and the routine of programs are left out.
+    trusted: True if it came from root or the daemon's user on this host.
+    """
+    name = operation.name
+    if isinstance(request, ask.FileChange | ask.Transaction):
+        yield from _file_changes(request, remote)
+    elif isinstance(request, ask.SendToGroup):
+        if request.group == GUESTS_GROUP:
+            yield from _guest_requests(request.messages, trusted)
+        else:
+            yield Action("file", f"send messages to the group {request.group}")
+    elif isinstance(request, ask.FollowTree | ask.ReadDiscarded) or not is_changing(operation):
+        yield from _reads(request, answer) if remote else ()
+    elif isinstance(request, _ROUTINE):
+        yield from [Action("file", _routine(request))] if remote else ()
+    elif name in _CONFIGURING:
+        yield from _configuration_changes(_CONFIGURING[name], answer)
+    elif isinstance(request, ask.Expected):
+        yield Action("change", f"set the expected votes to {request.votes}")
+    elif isinstance(request, ask.SetDebug):
+        yield Action("change", f"turn debug messages {'on' if request.on else 'off'}")
+    elif isinstance(request, ask.ReleaseLease):
+        holder = answer and answer["holder"]
+        yield Action("change", f"take the lock {request.name} from {holder['node_name'] if holder else 'its holder'}")
+    else:
+        yield Action(*_FIXED.get(name, ("change", f"call {name}")))
+
+
+def _routine(request: ask.Lease | ask.SetValue) -> str:
+    if isinstance(request, ask.Lease):
+        return f"request the lock {request.name}"
+    return f"{'set' if request.data else 'remove'} the status value {request.key}"
+
+
+def _configuration_changes(what: str, answer: Answer) -> Iterator[Action]:
+    """Yield the changes in as many entries as they need, so that none can be hidden behind others."""
+    if answer is None:
+        yield Action("change", what)
+        return
+    lists: list[str] = []
+    for change in answer["changed"]:
+        if lists and len(lists[-1]) + len(change) < _MAX_LIST:
+            lists[-1] += f"; {change}"
+        else:
+            lists.append(change)
+    for changes in lists:
+        yield Action("change", f"{what} (version {answer['config_version']}): {changes}")
+
+
+def _reads(request: ask.Request, answer: Answer) -> Iterator[Action]:
+    if isinstance(request, ask.FollowTree):
+        yield Action("read", "read the whole tree, with all private files")
+    elif isinstance(request, ask.ReadDiscarded):
+        yield from [Action("read", f"read {request.path} in the quarantine {request.id}")] if request.path else ()
+    else:
+        paths, when = list(request.read()), ""
+        if isinstance(request, ask.FilesAt):
+            when = f" as of revision {request.revision}"
+            paths = paths if answer is None else [one["path"] for one in answer["entries"] if one["type"] == "file"]
+        elif isinstance(request, ask.Files) and answer is not None:
+            paths = [one["path"] for one in answer["files"]]
+        yield from (Action("read", f"read {path}{when}") for path in paths if is_secret(path))
+
+
+def _file_changes(request: ask.FileChange | ask.Transaction, remote: bool) -> Iterator[Action]:
+    for part in request.parts if isinstance(request, ask.Transaction) else [request]:
+        to: str | None = getattr(part, "to", None)
+        verb = _verb(part)
+        if isinstance(part, ask.MakeDirectory) or getattr(part, "op", "") == "mkdir":
+            if remote and not any(f"{folder}/".startswith(f"{part.path}/") for folder in _NAMED):
+                yield Action("file", f"{verb} {part.path}")
+        elif (topics := {topic_of(path) for path in (part.path, to) if path}) != {None} or remote:
+            text = f"{verb} {_name(part.path)}{_rights(part) if to is None else f' to {_name(to)}'}"
+            yield Action("change" if "change" in topics else "file", text)
+
+
+def _verb(part: ask.PathRequest) -> str:
+    kinds = {ask.Remove: "rm", ask.MakeDirectory: "mkdir", ask.Move: "mv"}
+    kind = part.op if isinstance(part, ask.Part) else kinds.get(type(part), "put")
+    if kind in ("put", "write"):
+        revision = getattr(part, "revision", None)
+        return "write" if revision is None else "change" if revision else "add"
+    return {"rm": "remove", "mkdir": "create the directory", "mv": "move", "touch": "touch"}[kind]
+
+
+def _name(path: str) -> str:
+    folder, _, name = path.rpartition("/")
+    if folder in _NAMED:
+        return _NAMED[folder].format(_short(name))
+    return "the cluster's password" if path == PASSWORD else _short(path)
+
+
+def _rights(part: ask.PathRequest) -> str:
+    """Return the role and the second factor in the new file of a user or token, in parentheses, or ""."""
+    data = getattr(part, "data", b"")
+    if part.path != PASSWORD and part.path.rpartition("/")[0] not in (USERS, TOKENS):
+        return ""
+    try:
+        fields = json.loads(bytes(data)) if len(data) <= _MAX_USER_FILE else {}
+        facts = [f"role {role}" for role in ("admin", "viewer") if fields.get("role") == role]
+        facts += [f"{'with' if 'totp' in fields else 'no'} second factor"] * ("kdf" in fields)
+    except (ValueError, AttributeError, RecursionError):
+        return ""
+    return f" ({', '.join(facts)})" if facts else ""
+
+
+def _short(path: str) -> str:
+    """Shorten a path in the middle, so that what follows it stays in the entry."""
+    return path if len(path) <= 120 else f"{path[:60]}...{path[-57:]}"
+
+
+def _guest_requests(messages: list[bytes], trusted: bool) -> Iterator[Action]:
+    """Yield the requests among the messages of guests/cluster/calls.py. The services' own calls name no user."""
+    for data in messages:
+        if trusted and b"request" not in data[:64]:
+            continue
+        try:
+            _, _, _, _, kind, fields = msgpack.unpackb(data)
+        except (ValueError, TypeError):
+            continue
+        if kind != "request" or not isinstance(fields, dict):
+            continue
+        name, arguments = fields.get("operation"), fields.get("arguments")
+        if not isinstance(name, str) or name in _GUEST_QUESTIONS or not isinstance(arguments, dict):
+            continue
+        if not trusted or fields.get("user") or name == "console":
+            vmid = arguments.get("vmid")
+            guest = f"guest {vmid}" if isinstance(vmid, int | str) else "a guest"
+            yield Action("change", f"request `{name[:40]}` for {guest[:40]}")
+
+
+def known_name(name: str, folder: str, exists: Callable[[str], bool]) -> str:
+    """Return the name of a user or token if it exists in this folder and is a plain word, else ""."""
+    is_plain = name.isascii() and name.translate(str.maketrans("", "", "_.-")).isalnum()
+    return name if is_plain and ((name, folder) == ("admin", USERS) or exists(f"{folder}/{name}")) else ""

@@ -1,0 +1,33 @@
+"""Starts the daemon's child processes, without the privileges that only the daemon needs."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Sequence
+from typing import Any
+
+from clusterd.host import kernel
+
+NOBODY = 65534
+"""The id of the user and of the group that own nothing."""
+_WITHOUT_PRIVILEGES = '{ ulimit -r 0; ulimit -l 8192; echo 500 > /proc/self/oom_score_adj; } 2> /dev/null; exec "$@"'
+"""A script that gives up what a child would inherit from the daemon: the rights to real-time priority and to lock all
+memory, and the protection from the OOM killer. Python could do this only after a fork, which blocks the loop."""
+_AS_NOBODY = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--inh-caps=-all", "--")
+
+
+def start_child(command: Sequence[str], *, trusted: bool, **options: Any) -> subprocess.Popen[bytes]:
+    """Start a program without input, at ordinary priority and without the daemon's capabilities. Raises OSError.
+
+    Do not call it on the loop's thread: that must keep its capabilities, because it executes the daemon at a restart.
+
+    trusted: the program is part of clusterd. If not, it runs as `nobody` where the daemon runs as root.
+    options: for Popen.
+    """
+    kernel.clear_ambient_capabilities()
+    if os.sched_getscheduler(0) == os.SCHED_RR:  # the thread keeps its priority, because the loop may wait for it
+        os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_getparam(0))
+    user = _AS_NOBODY if not trusted and os.geteuid() == 0 else ()
+    words = ["/bin/sh", "-c", _WITHOUT_PRIVILEGES, "sh", *user, *command]
+    return subprocess.Popen(words, stdin=subprocess.DEVNULL, **options)

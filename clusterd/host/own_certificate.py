@@ -1,0 +1,71 @@
+"""Loads a node's own certificate: one that the administrator has obtained from an authority outside the cluster.
+
+The daemon, the web service and `clusterctl certificate` all judge it here, so they agree on whether it can be used.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Collection
+from typing import NamedTuple
+
+from clusterd.host.tls import host_names, load_certificate, presented_certificate, server_context
+
+MAX_BYTES = 64 * 1024
+"""The greatest size of a chain of certificates, and of a key."""
+WARNING_TIME = 21 * 86400.0
+"""Seconds before its end from which a certificate is due. certbot renews earlier."""
+
+
+class UnusableError(ValueError):
+    """Raised for a certificate and key that cannot be served. The text gives the reason."""
+
+
+class OwnCertificate(NamedTuple):
+    """A certificate that can be served.
+
+    names:      its host names in lower case, with wildcards.
+    start, end: the Unix times between which it is valid.
+    """
+
+    context: ssl.SSLContext
+    names: frozenset[str]
+    start: float
+    end: float
+
+    def is_due(self, now: float) -> bool:
+        """Return True if it should have been renewed. A short-lived one is due in the last quarter of its life."""
+        return self.end - now < min(WARNING_TIME, (self.end - self.start) / 4)
+
+
+def load_own_certificate(chain: bytes, key: bytes) -> OwnCertificate:
+    """Load a chain of certificates and its key, both in PEM format, whatever their dates. Raises UnusableError."""
+    if max(len(chain), len(key)) > MAX_BYTES:
+        raise UnusableError(f"a file is larger than {MAX_BYTES // 1024} KiB")
+    if b"PRIVATE KEY-----" not in key:
+        raise UnusableError("the key is missing")
+    if b"ENCRYPTED" in key.partition(b"\n\n")[0][:100]:
+        raise UnusableError("the key is protected by a passphrase")
+    context = server_context()
+    try:
+        load_certificate(context, chain + b"\n" + key)
+        fields = presented_certificate(context, chain)
+        start, end = (ssl.cert_time_to_seconds(fields[name]) for name in ("notBefore", "notAfter"))
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            raise UnusableError("the key does not belong to the certificate") from None
+        reason = getattr(error, "verify_message", None) or (error.reason or "").lower().replace("_", " ")
+        raise UnusableError(
+            f"OpenSSL refuses it: {reason}" if reason else "a file is damaged or not in PEM format"
+        ) from None
+    except (ValueError, KeyError):
+        raise UnusableError("the certificate has a damaged name or date") from None
+    if not host_names(fields):
+        raise UnusableError("the certificate contains no host name")
+    return OwnCertificate(context, host_names(fields), start, end)
+
+
+def covers(names: Collection[str], host: str) -> bool:
+    """Return True if a certificate with these names is valid for a host. A wildcard stands for exactly one label."""
+    host = host.lower()
+    return host in names or f"*.{host.partition('.')[2]}" in names

@@ -1,0 +1,106 @@
+"""Keeps root's copies of the SSH keys in the tree.
+
+Lesser users can change the tree, so only root adds a key to a copy (clusterd/setup/ssh_host.py). The tree can take a
+key away, because a removed node must lose its access to all hosts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pwd
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+from clusterd.client.aio import AsyncClient
+from clusterd.client.errors import ClientError
+from transport.core import Log
+from transport.io.files import write_durably
+
+KNOWN_HOSTS, AUTHORIZED_KEYS = "priv/known_hosts", "priv/authorized_keys"
+SERVER = Path("/etc/ssh")
+HEADER = "# Written by `clusterctl updatecerts --ssh`. A key that leaves /etc/pve/priv is removed here too.\n"
+SETTLE = 2.0
+"""Seconds for which a key must be missing. An editor may empty a file for a moment."""
+_KEY = r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60} (?:[A-Za-z0-9+/]{4}){4,1000}(?:[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)?"
+_LINES = {
+    AUTHORIZED_KEYS: re.compile(rf"({_KEY})(?: .*)?", re.ASCII),
+    KNOWN_HOSTS: re.compile(rf"([\w.:%,\[\]-]{{1,1000}} {_KEY})(?: .*)?", re.ASCII),
+}
+
+
+def home() -> Path:
+    """Return the directory with the SSH files of root."""
+    return Path(pwd.getpwuid(0).pw_dir, ".ssh")
+
+
+def list_copies() -> dict[str, Path]:
+    """Return the path of each copy, by the path in the tree. SSH reads them beside the files that root edits."""
+    return {KNOWN_HOSTS: SERVER / "ssh_known_hosts2", AUTHORIZED_KEYS: home() / "authorized_keys2"}
+
+
+def plain_keys(source: str, text: str) -> dict[str, str]:
+    """Return the lines that have neither options nor patterns, as line without its comment -> comment.
+
+    source: KNOWN_HOSTS or AUTHORIZED_KEYS.
+    """
+    matches = filter(None, map(_LINES[source].fullmatch, text.split("\n")))
+    return {one[1]: re.sub(r"[^\w@.-]", "_", one[0][one.end(1) :].strip()[:80], flags=re.ASCII) for one in matches}
+
+
+def read_copy(source: str) -> dict[str, str] | None:
+    """Return the `plain_keys` of a copy, or None if the file is missing, a link, or somebody else's. Raises OSError."""
+    path = list_copies()[source]
+    if path.is_symlink() or not os.path.lexists(path):
+        return None
+    text = path.read_text(errors="replace")
+    return plain_keys(source, text) if text.startswith(HEADER) else None  # fixed format
+
+
+def write_copy(source: str, keys: Iterable[tuple[str, str]]) -> None:
+    """Replace a copy, or the link in its place. Raises OSError."""
+    path, text = list_copies()[source], "".join(f"{key} {comment}".strip() + "\n" for key, comment in keys)
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    write_durably(path, (HEADER + text).encode())
+    path.chmod(0o644 if source == KNOWN_HOSTS else 0o600)
+
+
+def withdraw(source: str, text: str) -> int:
+    """Remove the keys from a copy that the text of its source lacks, and return their number. Raises OSError."""
+    copied, listed = read_copy(source) or {}, plain_keys(source, text)
+    kept = [(key, comment) for key, comment in copied.items() if key in listed]
+    if len(kept) < len(copied):
+        write_copy(source, kept)
+    return len(copied) - len(kept)
+
+
+async def follow(socket: str, log: Log) -> None:
+    """Withdraw keys whenever they have left the tree, until the task is cancelled. socket: the daemon's."""
+    problem = ""
+    while True:
+        try:
+            async with AsyncClient(socket, name="clusterd-mount") as cluster:
+                revision = (await cluster.ls())["revision"]
+                await _compare(cluster, log)
+                async for change in cluster.watch("priv", revision, reconnect=False):
+                    if not change["path"].startswith("priv/lock"):
+                        await _compare(cluster, log)
+        except OSError as error:
+            if str(error) != problem:
+                log.warning(f"cannot remove old SSH keys: {(problem := str(error))}")
+        except ClientError:  # the daemon is restarting, for example
+            pass
+        await asyncio.sleep(SETTLE)
+
+
+async def _compare(cluster: AsyncClient, log: Log) -> None:
+    async def read(source: str) -> str:
+        return b"".join(file["data"] for file in (await cluster.files([source]))["files"]).decode(errors="replace")
+
+    for source, path in list_copies().items():
+        copied = await asyncio.to_thread(read_copy, source)
+        if copied and copied.keys() - plain_keys(source, await read(source)).keys():
+            await asyncio.sleep(SETTLE)
+            if count := await asyncio.to_thread(withdraw, source, await read(source)):
+                log.info(f"removed keys from {path} that are no longer in {source}: {count}")

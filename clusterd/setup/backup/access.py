@@ -1,0 +1,58 @@
+"""Tells ordinary files from those that can grant access, and lists whom restored files admit again."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from typing import TypedDict
+
+from cfs.tree.permissions import is_private
+from clusterd.admission import password, web_users
+
+RIGHTS = ("user.cfg", "domains.cfg")
+"""The files outside private directories with which Proxmox VE admits users."""
+_KEYS = (".key", ".pem", ".crt", ".pub", ".pub.old", "known_hosts", "authorized_keys")
+
+
+def is_ordinary(path: str) -> bool:
+    """Return True if an old version of this entry cannot bring back a revoked secret or right.
+
+    A feature that stores its secrets in a private directory needs no change here. The private directories themselves
+    are ordinary, but nothing in them is.
+    """
+    return not (is_private(path.rpartition("/")[0]) or path in RIGHTS or path.endswith(_KEYS))
+
+
+class Revived(TypedDict):
+    """A user or an API token that a restore makes valid. remove: the command that withdraws it."""
+
+    kind: str
+    name: str
+    role: str
+    remove: str
+
+
+def find_revived(files: Mapping[str, bytes]) -> list[Revived]:
+    """Return the users and API tokens in these files (path -> content). The role of a damaged one is `unknown`."""
+    found: list[Revived] = []
+    for path, data in sorted(files.items()):
+        folder, _, name = path.rpartition("/")
+        role: str | None
+        if path == password.PATH:
+            kind, name, role, words = "user", web_users.ADMIN, "admin", ["password", "--remove"]
+        elif folder == web_users.USERS and web_users.is_name(name) and name != web_users.ADMIN:
+            kind, role, words = "user", web_users.user_role(name, data), ["user", "remove", name]
+        elif folder == web_users.TOKENS and web_users.is_name(name):
+            token = web_users.ApiToken.read(data)
+            kind, role, words = "api-token", token.role if token else None, ["api-token", "remove", name]
+        else:
+            continue
+        command = shlex.join(["clusterctl", *words])
+        found.append({"kind": kind, "name": name, "role": role or "unknown", "remove": command})
+    return found
+
+
+def describe(one: Revived) -> str:
+    """Return a line such as `user anna (viewer); to remove it: clusterctl user remove anna`."""
+    kind = "user" if one["kind"] == "user" else "API token"
+    return f"{kind} {one['name']} ({one['role']}); to remove it: {one['remove']}"

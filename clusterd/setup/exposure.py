@@ -1,0 +1,116 @@
+"""Lists what a removed node still knows or could have planted, and what only an administrator can judge.
+
+Every node has all files and may change them. The removal replaces the secrets that clusterd can replace by itself.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from clusterd.admission import password, tokens, totp, web_users
+from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.client import Client, ClientError, NotFound
+from clusterd.config.draft import ConfigDraft
+from clusterd.handlers.certificate_paths import AUTHORITY_KEY, RENAMING
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
+from quorum.device.credentials import PATH as DEVICE_KEY
+
+_STORAGES, _OWN_KEY = "storage.cfg", "pveproxy-ssl.key"
+_SHOW_CONFIG = "clusterctl fs cat corosync.conf"
+_COVERED = (
+    *(password.PATH, web_users.FOLDER, AUTHORIZED_KEYS, KNOWN_HOSTS, DEVICE_KEY),  # have their own items
+    *(AUTHORITY_KEY, tokens.FOLDER),  # are replaced
+    *(JOINING_FOLDER, LEAVING_FOLDER, RENAMING, "priv/lock", "priv/lease"),  # contain no secret
+)
+
+
+class Exposure(NamedTuple):
+    """One kind of thing to review.
+
+    code:    a stable name for programs.
+    names:   those that this cluster has; empty for a single thing.
+    command: shows or replaces them.
+    """
+
+    code: str
+    what: str
+    names: tuple[str, ...]
+    command: str
+
+
+def find_exposures(client: Client, node: str) -> list[Exposure]:
+    """Return the things to review after the removal of a node. If they cannot be read, the list says so."""
+    found: list[Exposure] = []
+    try:
+        found += _find_secrets(client, node)
+        found += _find_settings(client, node)
+    except ClientError as error:
+        found.append(Exposure("unreadable", f"what could not be read ({error.message})", (), "clusterctl fs tree"))
+    return [*found, Exposure("changes", "recent changes to all other files", (), "clusterctl fs log")]
+
+
+def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
+    private = _list_files(client, "priv")
+    users, api_tokens = (_names_in(private, folder) for folder in (web_users.USERS, web_users.TOKENS))
+    if password.PATH in private:
+        yield Exposure("password", "the cluster's password", (), "clusterctl password")
+    accounts = [web_users.ADMIN, *users]
+    factors = tuple(name for name in accounts if totp.read_factor(_read(client, web_users.user_path(name)).encode()))
+    lines = [line.split() for line in _read(client, AUTHORIZED_KEYS).splitlines() if not line.startswith("#")]
+    ssh = tuple(words[-1][-40:] for words in lines if words and words[-1] != f"root@{node}")
+    own = tuple(path.split("/")[1] for path in _list_files(client, "nodes") if path.endswith(f"/{_OWN_KEY}"))
+    other = tuple(path for path in private if not any(f"{path}/".startswith(f"{one}/") for one in _COVERED))
+    yield from _present(
+        Exposure("users", "users and their passwords", users, "clusterctl user list"),
+        Exposure("second_factors", "secrets of second factors", factors, "clusterctl user reset-totp NAME"),
+        Exposure("api_tokens", "API tokens", api_tokens, "clusterctl api-token list"),
+        Exposure("ssh_keys", "SSH keys of root", ssh, f"clusterctl fs cat {AUTHORIZED_KEYS}"),
+        Exposure("own_certificates", "keys of your own certificates", own, "clusterctl certificate show"),
+        Exposure("private_files", "other private files", other, "clusterctl fs tree priv"),
+    )
+    if DEVICE_KEY in private and "Node: " not in _read(client, DEVICE_KEY):
+        what = "the key for the arbiter, which only its administrator can replace"
+        yield Exposure("arbiter_key", what, (), "clusterctl qdevice status")
+
+
+def _find_settings(client: Client, node: str) -> Iterator[Exposure]:
+    config = ConfigDraft(client.config_text()["text"].encode())
+    heuristics = [key for section in config.sections("quorum", "device", "heuristics") for key in section.keys]
+    commands = tuple(key.name for key in heuristics if key.name.startswith("exec_"))
+    access = tuple(f"{key.name} {key.value}" for section in config.sections("uidgid") for key in section.keys)
+    storages = tuple(re.findall(r"^\w+: *(\S+)", _read(client, _STORAGES), re.MULTILINE))
+    guests = tuple(sorted(json.loads(client.special(".vmlist")["text"]).get("ids", {}), key=int))
+    status = client.status()
+    nodes = tuple(one["name"] for one in status["nodes"] if one["name"] != node and not one["local"])
+    yield from _present(
+        Exposure("nodes", "other nodes", nodes, "clusterctl nodes"),
+        Exposure("heuristics", "commands of the heuristics", commands, _SHOW_CONFIG),
+        Exposure("uidgid", "local accounts with access", access, _SHOW_CONFIG),
+        Exposure("storages", "storages", storages, f"clusterctl fs cat {_STORAGES}"),
+        Exposure("guests", "guests", guests, "clusterctl guest list"),
+    )
+    if status["cluster"].get("terminal"):
+        yield Exposure("terminal", "terminals in the web interface", (), "clusterctl set web.terminal off")
+
+
+def _present(*exposures: Exposure) -> Iterator[Exposure]:
+    return (one for one in exposures if one.names)
+
+
+def _names_in(paths: list[str], folder: str) -> tuple[str, ...]:
+    return tuple(path.removeprefix(f"{folder}/") for path in paths if path.startswith(f"{folder}/"))
+
+
+def _list_files(client: Client, folder: str) -> list[str]:
+    try:
+        return [entry["path"] for entry in client.ls(folder, recursive=True)["entries"] if entry["type"] != "dir"]
+    except NotFound:
+        return []
+
+
+def _read(client: Client, path: str) -> str:
+    """Return the text of a file, or "" if it does not exist."""
+    return "".join(file["data"].decode(errors="replace") for file in client.files([path])["files"])

@@ -1,0 +1,41 @@
+"""Reads which API tokens are in use and which nodes have their own certificate, for the pages."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+
+from clusterd.admission.web_users import TOKEN_USES, TOKENS
+from clusterd.client import AsyncClient, Denied, NotFound
+from clusterd.control.responses.status import Status
+from clusterd.handlers.certificate_paths import own_certificate_path
+from clusterd.setup.authority_clients import describe_affected, last_uses
+
+
+async def read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, float]:
+    """Return API token -> Unix time of its last use on any node since the nodes have started."""
+    values = []
+    for node in status["nodes"]:
+        with suppress(NotFound):
+            values.append((await cluster.value(TOKEN_USES, node["name"]))["data"])
+    return last_uses(values)
+
+
+async def find_own(cluster: AsyncClient, status: Status) -> list[str]:
+    """Return the nodes that have their own certificate."""
+    found = []
+    for node in status["nodes"]:
+        with suppress(NotFound):
+            await cluster.stat(own_certificate_path(node["name"]))
+            found.append(node["name"])
+    return found
+
+
+async def find_affected(cluster: AsyncClient, status: Status, removed: str) -> list[str]:
+    """Return the sentences about certificates that `clusterctl delnode` prints before it removes this node."""
+    uses = await read_token_uses(cluster, status)
+    with suppress(Denied, NotFound):
+        tokens = {entry["path"].rpartition("/")[2] for entry in (await cluster.ls(TOKENS))["entries"]}
+        uses = {name: then for name, then in uses.items() if name in tokens}
+    nodes = [node["name"] for node in status["nodes"]]
+    return describe_affected(removed, nodes, await find_own(cluster, status), uses, time.time())

@@ -1,0 +1,75 @@
+"""Checks QEMU's answers, because a guest may have taken its QEMU over. Source: QEMU's QMP reference.
+
+Only the fields that are listed here reach the service.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Annotated, Any, NotRequired
+
+from pydantic import AfterValidator, Field, TypeAdapter
+from typing_extensions import TypedDict
+
+_Name = Annotated[str, Field(pattern=r"^[\w#.-]{1,80}$")]
+_Text = Annotated[str, AfterValidator(lambda text: "".join(filter(str.isprintable, text[:300])))]
+_Count = Annotated[int, Field(ge=0, lt=1 << 63)]
+_FEW = Field(max_length=512)  # a guest has at most 57 disks, and each up to six block nodes
+
+
+class _Status(TypedDict):
+    status: _Name
+
+
+class _Bitmap(TypedDict):
+    name: NotRequired[_Text]
+    recording: bool
+    inconsistent: NotRequired[bool]
+    count: _Count
+
+
+class _Details(TypedDict, total=False):
+    compat: _Text
+
+
+class _Format(TypedDict, total=False):
+    data: _Details
+
+
+class _Descriptor(TypedDict, total=False):
+    opaque: _Text
+
+
+_Image = TypedDict("_Image", {"virtual-size": _Count, "format-specific": NotRequired[_Format]})
+_Node = TypedDict(
+    "_Node",
+    {"node-name": _Name, "ro": bool, "image": _Image, "dirty-bitmaps": NotRequired[Annotated[list[_Bitmap], _FEW]]},
+)
+_Job = TypedDict(
+    "_Job",
+    {"id": _Name, "status": _Name, "error": NotRequired[_Text], "current-progress": _Count, "total-progress": _Count},
+)
+_Memory = TypedDict("_Memory", {"dirty-sync-count": _Count, "remaining": _Count, "total": _Count})
+_Migration = TypedDict("_Migration", {"status": _Name, "error-desc": _Text, "ram": _Memory}, total=False)
+_Added = TypedDict("_Added", {"fdset-id": _Count})
+_Set = TypedDict("_Set", {"fdset-id": _Count, "fds": Annotated[list[_Descriptor], _FEW]})
+
+_SHAPES: dict[str, Any] = {
+    "query-status": _Status,
+    "query-named-block-nodes": Annotated[list[_Node], _FEW],
+    "query-jobs": Annotated[list[_Job], _FEW],
+    "query-migrate": _Migration,
+    "query-fdsets": Annotated[list[_Set], _FEW],
+    "add-fd": _Added,
+    "qom-get": _Name,
+}
+
+
+def check_answer(command: str, answer: object) -> Any:
+    """Return what the service may use of an answer; None for a command that is not listed. Raises ValueError."""
+    return _adapter(command).validate_python(answer, strict=True) if command in _SHAPES else None
+
+
+@cache
+def _adapter(command: str) -> TypeAdapter[Any]:
+    return TypeAdapter(_SHAPES[command])

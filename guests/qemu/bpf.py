@@ -1,0 +1,25 @@
+"""Assembles programs in classic BPF, with which the kernel filters packets and system calls.
+
+Source: Linux, Documentation/networking/filter.rst.
+"""
+
+from __future__ import annotations
+
+import struct
+from array import array
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+LOAD_WORD, LOAD_HALF, AND, IF_EQUAL, RETURN = 0x20, 0x28, 0x54, 0x15, 0x06
+
+
+def step(operation: int, value: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
+    """Return one instruction. A condition skips so many of the following ones."""
+    return struct.pack("HBBI", operation, skip_if_true, skip_if_false, value & 0xFFFFFFFF)
+
+
+@contextmanager
+def program(steps: list[bytes]) -> Iterator[bytes]:
+    """Yield a `struct sock_fprog`. It points to memory that is valid only inside the `with` block."""
+    code = array("B", b"".join(steps))
+    yield struct.pack("HP", len(steps), code.buffer_info()[0])

@@ -1,0 +1,96 @@
+"""Opens directories and files in a storage whose content another user or another host may control.
+
+Each part of a path is opened relative to the descriptor of the one before, and no link is followed.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from clusterd.client import ConfigRefused
+
+_PIN = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
+_LOCAL_SYSTEMS = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "xfs", "zfs")
+
+
+def name_of(descriptor: int) -> Path:
+    """Return a path under which this process and its children reach an open file, wherever it is moved."""
+    return Path(f"/proc/{os.getpid()}/fd/{descriptor}")
+
+
+@contextmanager
+def pin_folder(path: Path, *, create: bool = False) -> Iterator[Path]:
+    """Yield the `name_of` a directory. Errors inside the block show the real path.
+
+    create: create the missing directories, and wait until they are on disk.
+    Raises ConfigRefused if a part is a link, and OSError.
+    """
+    descriptor, reached = os.open("/", _PIN), Path("/")
+    try:
+        for part in path.parts[1:]:
+            if create and not os.path.lexists(name_of(descriptor) / part):
+                with suppress(FileExistsError):
+                    (name_of(descriptor) / part).mkdir()
+                _sync_folder(descriptor)
+            try:
+                inner = os.open(name_of(descriptor) / part, _PIN | os.O_DIRECTORY)
+            except NotADirectoryError:
+                text = f"{reached / part} is a symbolic link, or not a directory"
+                raise ConfigRefused(text, "replace it with a directory or a bind mount") from None
+            os.close(descriptor)
+            descriptor, reached = inner, reached / part
+        yield name_of(descriptor)
+    except OSError as error:
+        if error.filename and Path(error.filename).is_relative_to(name_of(descriptor)):
+            error.filename = str(reached / Path(error.filename).relative_to(name_of(descriptor)))
+        raise
+    finally:
+        os.close(descriptor)
+
+
+def _sync_folder(pinned: int) -> None:
+    descriptor = os.open(name_of(pinned), os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def pin_file(path: Path, *, device: bool = False) -> Iterator[Path]:
+    """Yield the `name_of` a regular file in a pinned folder, or of a block device in /dev. Raises OSError.
+
+    A device node or a hard link in a storage could be any disk or file of the host.
+    """
+    descriptor = os.open(path, _PIN & ~os.O_NOFOLLOW if device else _PIN)
+    try:
+        found = os.fstat(descriptor)
+        if not (stat.S_ISBLK if device else stat.S_ISREG)(found.st_mode):
+            text = "not a block device" if device else "not a regular file; symbolic links and devices are refused"
+            raise OSError(errno.EPERM, text, str(path))
+        if not device and found.st_nlink > 1 and not _is_own(path.parent.stat()):
+            raise OSError(errno.EPERM, "a hard link in a directory that another user can change", str(path))
+        yield name_of(descriptor)
+    except OSError as error:
+        if str(error.filename) == str(name_of(descriptor)):
+            error.filename = str(path)
+        raise
+    finally:
+        os.close(descriptor)
+
+
+def is_private(pinned: Path) -> bool:
+    """Return True if only root and this user can change a file. A file server can claim any owner, so it never is."""
+    mount = Path(f"/proc/self/fdinfo/{pinned.name}").read_text().partition("mnt_id:")[2].split()[0]
+    mounts = Path("/proc/self/mountinfo").read_text(errors="replace").split("\n")
+    kinds = [line.partition(" - ")[2].split()[0] for line in mounts if line.startswith(f"{mount} ")]
+    return _is_own(pinned.stat()) and any(kind in _LOCAL_SYSTEMS for kind in kinds)
+
+
+def _is_own(found: os.stat_result) -> bool:
+    return found.st_uid in (0, os.geteuid()) and not found.st_mode & 0o022

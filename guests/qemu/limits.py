@@ -1,0 +1,79 @@
+"""Computes how much memory, how many threads and how large a file one QEMU may have.
+
+The limits protect the host from a QEMU that a guest has taken over. They are far above what a guest needs, because a
+QEMU that reaches its limit for memory is killed. The host's cache counts as its memory, but is freed first.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import mmap
+import os
+from collections.abc import Collection
+from typing import NamedTuple
+
+from guests.config.machine import Machine
+from guests.qemu.volumes import Image
+
+_MIB, _GIB = 1 << 20, 1 << 30
+_BASE = _GIB  # QEMU itself, graphics, TLS, and the buffers of a migration
+_TRANSLATED = 2 * _GIB  # without KVM: up to 1 GiB of translated code, and its tables
+_PER_CPU = 64 * _MIB  # its thread, the kernel's state, and the requests in its queues
+_PER_DISK = 512 * _MIB  # a transfer has up to 16 requests of 32 MiB in flight; qcow2 caches 32 MiB
+_THREADS = 256  # beside those of the processors; up to 64 of them wait for disks
+_THREAD_STACK, _QUEUE_STACKS = 8 * _MIB, 256 * _MIB  # reserved, but hardly used; a queue has 256 requests
+_METADATA = 64 * _MIB  # of a small qcow2 image
+_GET_SEALS = 1034  # F_GET_SEALS
+
+
+class Limits(NamedTuple):
+    """The limits of one QEMU. Sizes are bytes.
+
+    memory:    all that its control group uses.
+    tasks:     threads and processes.
+    mapped:    private memory that it has reserved, used or not. For hosts without control groups.
+    file_size: of each file. The kernel has only one such limit for a process, so the largest disk decides.
+    """
+
+    memory: int
+    tasks: int
+    mapped: int
+    file_size: int
+
+
+def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits:
+    """Return the limits for a guest, or for a QEMU that only copies disks. Blocks. Raises OSError."""
+    cpus = machine.sockets * machine.cores if machine else 0
+    memory, file_size = _BASE + cpus * _PER_CPU, _METADATA
+    if machine is not None:  # an eighth for page tables and for the tracking of changed pages
+        memory += machine.memory * _MIB * 9 // 8 + (0 if machine.kvm else _TRANSLATED)
+    for image in images:
+        size = read_size(image)
+        memory += _PER_DISK + size // 16384  # 32 bitmaps with one bit for 64 KiB
+        if len(image.descriptors) > 1:
+            # A qcow2 image keeps its snapshots, and may get all blocks anew. Replication stores any disk's changes so.
+            kept = os.fstat(image.descriptors[0]).st_size if image.format == "qcow2" else 0
+            largest = kept + size * 9 // 8 + _METADATA
+            file_size = max(file_size, largest)
+            memory += largest if _is_in_memory(image) else 0
+    tasks = _THREADS + 2 * cpus
+    mapped = memory + tasks * _THREAD_STACK + max(1, cpus) * len(images) * _QUEUE_STACKS
+    return Limits(*(min(one, 1 << 62) for one in (memory, tasks, mapped, file_size)))
+
+
+def read_size(image: Image) -> int:
+    """Return the bytes that a guest sees of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
+    if image.format != "qcow2":
+        return -(-os.lseek(image.descriptors[0], 0, os.SEEK_END) // 512) * 512
+    with mmap.mmap(-1, 4096) as header:  # aligned, as O_DIRECT requires
+        os.preadv(image.descriptors[0], [header], 0)
+        return int.from_bytes(header[24:32])
+
+
+def _is_in_memory(image: Image) -> bool:
+    """Return True for a file on tmpfs, whose pages count as QEMU's memory and cannot be freed."""
+    try:
+        fcntl.fcntl(image.descriptors[0], _GET_SEALS)
+    except OSError:
+        return False
+    return True

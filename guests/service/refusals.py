@@ -1,0 +1,73 @@
+"""Reports the storages that root does not allow on this node, and the guests that would need them here."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+
+from clusterd.client import ClientError, ConfigRefused
+from clusterd.setup.guests import join_first
+from guests.cluster import tree
+from guests.cluster.overview import find_other_manager
+from guests.cluster.reports import Trouble
+from guests.config import jobs
+from guests.config.machine import parse_machine
+from guests.config.storage import Storages
+from guests.service.host import Host, as_client_error
+
+INTERVAL = 5.0
+"""Seconds between two checks. Nothing announces a change of root's file."""
+_MAX_NAMES, _MAX_TROUBLES = 20, 3  # a report must fit into one status value
+
+
+async def follow(host: Host) -> None:
+    """Keep the host's `refused` and `unmet` up to date. A storage that hangs delays nothing else."""
+    while host.places.allowed is not None:
+        with suppress(ClientError):
+            if not await find_other_manager(host.cluster):
+                await _check(host)
+        await asyncio.sleep(INTERVAL)
+
+
+async def _check(host: Host) -> None:
+    storages = await host.read_storages()
+    errors = await asyncio.to_thread(_find_refused, host, storages)
+    needs = await _find_needs(host, storages) if errors else {}
+    me, since = (await tree.require_node(host.cluster))["name"], {one.fix: one.since for one in host.unmet}
+    unmet = []
+    for name in [name for name in errors if name in needs][:_MAX_TROUBLES]:
+        error, guests = errors[name], needs[name]
+        text = f"{me} cannot run guest{'s' * (len(guests) > 1)} {join_first(guests)}: {error.message}"
+        fix = error.hint[:1].upper() + error.hint[1:]
+        unmet.append(Trouble("warning", text, fix, code="storage_not_allowed", since=since.get(fix, int(time.time()))))
+    refused = tuple(sorted(errors, key=lambda name: name not in needs)[:_MAX_NAMES])
+    if (refused, unmet) != (host.refused, host.unmet):
+        host.refused, host.unmet = refused, unmet
+        host.changed.set()
+
+
+def _find_refused(host: Host, storages: Storages) -> dict[str, ClientError]:
+    found = {}
+    for storage in storages.usable():
+        try:
+            host.volumes.check_allowed(storage)
+        except (ClientError, OSError) as error:
+            found[storage.name] = as_client_error(error)
+    return found
+
+
+async def _find_needs(host: Host, storages: Storages) -> dict[str, list[int]]:
+    """Return the guests by storage: this node's own, and the protected ones that it may have to take."""
+    cluster = host.cluster
+    me, protected = (await tree.require_node(cluster))["name"], await tree.read_protections(cluster)
+    copied = {job.vmid for job in jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text) if job.target == me}
+    owners = {vmid: node for vmid, node in (await tree.read_owners(cluster)).items() if node == me or vmid in protected}
+    needs: dict[str, list[int]] = {}
+    for guest in await tree.read_guests(cluster, owners):
+        with suppress(ConfigRefused):  # it could not run here anyway
+            disks = parse_machine(guest.vmid, guest.text).disks
+            if guest.node == me or guest.vmid in copied or not storages.local_volumes(disks):
+                for name in {volume.storage.name for volume in storages.volumes(disks).values()}:
+                    needs.setdefault(name, []).append(guest.vmid)
+    return needs

@@ -1,0 +1,118 @@
+"""Root's list of allowed storages, and the import of an image."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from clusterd.cli.context import CommandContext
+from clusterd.client import ConfigRefused, UsageError
+from guests.cli import create, storage
+from guests.config.storage import Storages
+from guests.qemu import allowed, folders, places
+from guests.qemu.volumes import Volumes
+from tests.guests.site import needs_qemu
+
+LOCAL = os.path.realpath("/var/lib/vz")
+
+
+@pytest.fixture(autouse=True)
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(places, "ALLOWED", tmp_path / "allowed")
+    monkeypatch.delenv("CLUSTERD_SOCKET", raising=False)
+    return tmp_path / "allowed"
+
+
+def adopt(text: str, only_first: bool = False) -> tuple[list[str], list[str]]:
+    reports, warnings = [], []
+    storage.allow_configured(lambda: (text, "n1"), reports.append, warnings.append, only_first)
+    return reports, warnings
+
+
+def context(place: str, socket: str | None = None) -> CommandContext:
+    options = {"json": False, "socket": socket, "node": None, "lab": None}
+    return CommandContext({"PLACE": place, "dry-run": False}, options)
+
+
+def test_a_host_without_the_file_allows_only_the_default_storage(file: Path) -> None:
+    assert allowed.read_allowed(file) == [LOCAL]
+
+
+@pytest.mark.parametrize(
+    "change", ["file", "directory", pytest.param("owner", marks=[pytest.mark.full, pytest.mark.needs("root")])]
+)
+def test_a_file_that_others_can_change_allows_nothing(file: Path, change: str) -> None:
+    allowed.write_allowed(file, ["/srv/a"])
+    if change == "owner":
+        os.chown(file, 1, 1)
+    else:
+        (file if change == "file" else file.parent).chmod(0o775)
+    with pytest.raises(ConfigRefused):
+        allowed.read_allowed(file)
+
+
+def test_the_configured_storages_of_this_node_are_allowed_and_printed(file: Path) -> None:
+    text = "nfs: nas\nlvmthin: a\n\tvgname pve\n\tthinpool data\nzfspool: b\n\tpool r/d\nlvm: c\n\tvgname x\n\tnodes n2"
+    reports, warnings = adopt(text)
+    assert allowed.read_allowed(file) == [LOCAL, "/mnt/pve/nas", "lvm:pve", "zfs:r/d"]
+    assert ([line.split()[1] for line in reports], warnings) == (["/mnt/pve/nas", "lvm:pve", "zfs:r/d"], [])
+
+
+def test_only_the_first_upgrade_allows_anything(file: Path) -> None:
+    adopt("", only_first=True)
+    adopt("nfs: nas\n", only_first=True)
+    assert allowed.read_allowed(file) == [LOCAL]
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/", "//etc", "/etc/cron.d", "/srv/../etc", "/bin", "/var/lib", "/root/.ssh", "/var/lib/clusterd/a", "/run"],
+)
+def test_a_directory_of_the_system_is_not_allowed(file: Path, path: str) -> None:
+    _, warnings = adopt(f"dir: evil\n\tpath {path}\n")
+    assert (allowed.read_allowed(file), len(warnings)) == ([LOCAL], 1)
+
+
+def test_a_place_is_allowed_and_withdrawn(file: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    monkeypatch.setattr(storage, "_require_root", lambda: None)
+    storage.allow(context("/srv//guests/"))
+    storage.allow(context("lvm:pve"))
+    storage.allow(context("lvm:pve"))
+    assert "already allowed" in capsys.readouterr().out
+    storage.withdraw(context("/var/lib/vz"))
+    for refused in (context("/etc"), context("nas"), context("/srv/a", socket="/lab/n1/clusterd.sock")):
+        with pytest.raises(UsageError):
+            storage.allow(refused)
+    assert allowed.read_allowed(file) == ["/srv/guests", "lvm:pve"]
+
+
+def test_an_import_writes_only_to_an_allowed_storage(tmp_path: Path) -> None:
+    (disk := tmp_path / "images/100/a.raw").parent.mkdir(parents=True)
+    disk.touch()
+    volume = Storages(f"dir: s\n\tpath {tmp_path}\n", "n1").volume("s:100/a.raw")
+    with pytest.raises(ConfigRefused, match="has not allowed"):
+        create._write_image(Volumes(places.Places()), create._Source("", Path(), "raw", 1), volume, 1)
+
+
+@pytest.mark.full
+@needs_qemu
+def test_an_import_on_a_file_server_gives_qemu_img_only_private_files(tmp_path: Path, monkeypatch) -> None:
+    volumes, volume = Volumes(places.Places(tmp_path)), Storages("", "n1").volume("local:100/a.qcow2")
+    volumes.create(volume, 1 << 20)
+    (source := tmp_path / "source").write_bytes(b"\7" * 512)
+    seen, run = set[Path](), create.run_program
+
+    def record(name: str, *words: object) -> str:
+        seen.update(word.readlink() for word in words if isinstance(word, Path) and name == "qemu-img")
+        return run(name, *words)
+
+    monkeypatch.setattr(create, "run_program", record)
+    monkeypatch.setattr(folders, "_LOCAL_SYSTEMS", ())
+    with ExitStack() as opened:
+        create._write_image(volumes, create._examine(str(source), opened), volume, 1 << 20)
+    subprocess.run(["qemu-io", "-c", "read -q -P 7 0 512", volumes.path(volume)], check=True)
+    assert seen and not seen & {source, volumes.path(volume)}

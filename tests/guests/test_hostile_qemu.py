@@ -1,0 +1,189 @@
+"""A QEMU that its guest has taken over can exhaust neither the host nor the service."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+import sys
+import threading
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from guests.config.machine import parse_machine
+from guests.qemu import launcher, output, starter
+from guests.qemu.limits import compute_limits
+from guests.qemu.monitor import Monitor, QemuGone
+from guests.qemu.places import Places
+from guests.qemu.volumes import Image
+from guests.service.disk_transfer import read_sizes
+from tests.harness.waiting import wait_until
+
+MIB, GIB = 1 << 20, 1 << 30
+ATTACK = """
+import ctypes, errno, mmap, os, socket, sys
+console, disk = map(int, sys.argv[1:])
+def allocate():
+    if ctypes.CDLL(None, use_errno=True).fallocate(disk, 1, ctypes.c_long(0), ctypes.c_long(1 << 20)):
+        raise OSError(ctypes.get_errno(), "")
+for _ in range(100):
+    for descriptor in (1, 2, console):
+        os.write(descriptor, b"x" * 50_000)
+for name, attempt in {
+    "disk": lambda: os.pwrite(disk, b"x", 0),
+    "beyond": lambda: os.pwrite(disk, b"x", 1 << 30),
+    "allocate": allocate,
+    "memory": lambda: mmap.mmap(-1, 1 << 30, mmap.MAP_PRIVATE),
+    "more": lambda: mmap.mmap(-1, 8 << 30, mmap.MAP_PRIVATE | 0x4000),  # MAP_NORESERVE
+    "connect": lambda: socket.socket().connect(("127.0.0.1", 9)),
+    "fast": lambda: socket.socket().sendto(b"x", socket.MSG_FASTOPEN, ("127.0.0.1", 9)),
+    "create": lambda: os.close(os.open("/dev/shm", os.O_TMPFILE | os.O_WRONLY)),
+}.items():
+    try:
+        attempt()
+        os.write(console, f" {name}=ok".encode())
+    except OSError as error:
+        os.write(console, f" {name}={errno.errorcode[error.errno]}".encode())
+"""
+
+
+def test_the_limits_hold_without_systemd_and_without_the_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Python stands in for QEMU. It keeps its user, who may be the only one that can execute it."""
+    places, is_root = Places(tmp_path), os.geteuid() == 0
+    for folder in (places.run, places.state):
+        folder.mkdir(parents=True)
+    (tmp_path / "disk").write_bytes(bytes(512))
+
+    def prepare(_: Path, opened: Any) -> Any:
+        console = launcher._keep(opened, launcher._open_log(places.console(1)))
+        modes = os.O_RDONLY, os.O_RDWR
+        disk = Image(tuple(os.open(tmp_path / "disk", mode) for mode in modes), "raw", False, False)
+        given = launcher.Descriptors({}, {"scsi0": launcher._keep_image(opened, disk)}, {}, console)
+        return ["-I", "-S", "-c", ATTACK, str(console), str(disk.descriptors[1])], given
+
+    monkeypatch.setattr(launcher, "find_program", lambda _: sys.executable)
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    starting: Any = launcher.Launcher(places, None, lambda: None)  # type: ignore[arg-type]
+    os.waitpid(starting._spawn(places.run / "1", places.log(1), None, {}, prepare).pid, 0)
+    wait_until(lambda: b"create=" in places.console(1).read_bytes())
+    assert places.console(1).read_text().split()[1:] == [
+        *("disk=ok", "beyond=EFBIG", "allocate=EPERM", "memory=ok", "more=ENOMEM", "connect=EPERM", "fast=EPERM"),
+        "create=EROFS" if is_root else "create=ok",
+    ]
+    for path in (places.console(1), places.log(1)):
+        assert 0 < path.stat().st_size <= output.LIMIT
+
+
+@pytest.mark.parametrize(
+    ("form", "writable", "least", "most"),
+    [("raw", True, 8 * GIB, 10 * GIB), ("qcow2", True, 24 * GIB, 27 * GIB), ("raw", False, 0, GIB)],
+)
+def test_a_file_may_hold_the_whole_disk_beside_its_snapshots(
+    tmp_path: Path, form: str, writable: bool, least: int, most: int
+) -> None:
+    with (tmp_path / "disk").open("w+b", buffering=0) as file:
+        file.write(b"QFI\xfb".ljust(24, b"\0") + (16 * GIB).to_bytes(8))
+        file.truncate(8 * GIB)
+        image = Image((file.fileno(),) * (1 + writable), form, False, False)
+        assert least < compute_limits(None, [image]).file_size < most
+
+
+def test_a_unit_gets_its_limits_before_it_becomes_qemu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    steps: list[Any] = []
+
+    def systemctl(_: str, *words: str) -> str:
+        if words[0] == "start":
+            unit.connect(f"/proc/self/fd/{folder}/starter")
+        steps.append(words)
+        return str(os.getpid())
+
+    monkeypatch.setattr(launcher, "run_program", systemctl)
+    monkeypatch.setattr(launcher, "send_launch", lambda *_: steps.append("launch"))
+    limits = compute_limits(parse_machine(100, "memory: 8192\ncores: 4"), [])
+    folder = os.open(tmp_path, os.O_PATH)
+    with socket.socket(socket.AF_UNIX) as unit:
+        launcher._start_unit(tmp_path, starter.Launch([], [], 0, None, 0, []), limits)
+    os.close(folder)
+    memory = 10 * GIB + 256 * MIB
+    assert steps[-2][3:] == (f"MemoryMax={memory}", f"MemorySwapMax={memory}", "TasksMax=264")
+    assert steps[-1] == "launch"
+
+
+@asynccontextmanager
+async def monitor_of(folder: Path, answer: bytes, on_event: Callable[[str], None]) -> AsyncIterator[Monitor]:
+    """Yield the monitor of a QEMU that sends these bytes for each command, with its id in the place of ID."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b'{"QMP":{"version":{"qemu":{"major":7,"minor":2,"micro":0},"package":""},"capabilities":[]}}\n')
+        with suppress(OSError):
+            await reader.read(4096)
+            writer.write(b'{"return": {}}\n')
+            while request := await reader.read(4096):
+                writer.write(answer.replace(b"ID", json.dumps(json.loads(request)["id"]).encode()) + b"\n")
+        writer.transport.abort()
+
+    async with await asyncio.start_unix_server(serve, sock=launcher.sockets.listen(str(folder / "monitor"))):
+        monitor = Monitor(folder / "monitor", on_event)
+        try:
+            yield monitor
+        finally:
+            await monitor.close()
+
+
+@pytest.mark.parametrize(
+    ("command", "value"),
+    [
+        ("query-status", []),
+        ("query-status", {"status": ["running"]}),
+        ("query-status", {"status": "running", "more": "x" * 2 * MIB}),
+        ("query-jobs", [{"id": "a", "status": "ready", "current-progress": 1, "total-progress": 1}] * 600),
+        ("query-migrate", {"ram": {"dirty-sync-count": 1 << 70, "remaining": 0, "total": 0}}),
+        ("qom-get", "../../etc/shadow"),
+    ],
+    ids=["shape", "type", "size", "count", "number", "path"],
+)
+async def test_an_invalid_answer_counts_as_none(tmp_path: Path, command: str, value: object) -> None:
+    async with monitor_of(tmp_path, b'{"id": ID, "return": %s}' % json.dumps(value).encode(), print) as monitor:
+        with pytest.raises(QemuGone):
+            await monitor.execute(command)
+
+
+async def test_a_flood_of_events_leaves_time_for_other_work(tmp_path: Path) -> None:
+    events: list[str] = []
+    flooded = asyncio.Event()
+    flood = b'{"event": "STOP"}\n' * 5000
+    async with monitor_of(tmp_path, flood, lambda name: (events.append(name), flooded.set())) as monitor:
+        asking = asyncio.create_task(monitor.execute("query-status"))
+        await flooded.wait()
+        asking.cancel()
+        assert len(events) < 100
+
+
+@pytest.mark.parametrize("answer", [b"x" * MIB, b"[" * 9999 + b"\n", b"7\n", b'{"id": 1, "return": 7}\n'], ids=len)
+def test_the_shutdown_of_the_host_survives_any_answer(tmp_path: Path, answer: bytes) -> None:
+    def serve() -> None:
+        with listener.accept()[0] as connection, suppress(OSError):
+            connection.sendall(answer)
+            while connection.recv(4096):
+                pass
+
+    with launcher.sockets.listen(str(tmp_path / "power")) as listener:
+        listener.setblocking(True)
+        threading.Thread(target=serve, daemon=True).start()
+        folder = os.open(tmp_path, os.O_PATH)
+        assert starter._execute(Path(f"/proc/self/fd/{folder}"), "query-status") == {}
+        os.close(folder)
+
+
+async def test_qemu_does_not_choose_the_size_of_volumes_on_other_nodes() -> None:
+    async def lie(*_: object) -> object:
+        return [{"node-name": "scsi0", "image": {"virtual-size": 1 << 50}}]
+
+    instance: Any = SimpleNamespace(sizes={"scsi0": 512}, execute=lie)
+    assert await read_sizes(instance, ["scsi0"]) == {"scsi0": 512}
