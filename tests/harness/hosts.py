@@ -148,7 +148,10 @@ class NamespaceHost:
         return done
 
     def start_command(self, *words: str, stdin: int | None = None) -> subprocess.Popen[str]:
-        """Start a command on the host, and return it. It ends with the host at the latest."""
+        """Start a command on the host, and return it. It ends with the host at the latest.
+
+        A signal to the returned process reaches only `nsenter`, and the command keeps running.
+        """
         return subprocess.Popen(
             self.command(*words), stdin=stdin, stdout=subprocess.PIPE, text=True, env=self._environment(), cwd="/"
         )

@@ -22,7 +22,7 @@ pytestmark = [
 ADDRESSES = range(100, 140)
 """The last parts of the attacker's addresses."""
 OCCUPY = """
-import itertools, socket, sys, time
+import itertools, select, socket, sys
 target, *addresses = sys.argv[1:]
 opened = []
 for address in itertools.cycle(addresses):
@@ -31,9 +31,10 @@ for address in itertools.cycle(addresses):
         print("ready", flush=True)
     if len(opened) > 500:
         opened.pop(0).close()
-        time.sleep(0.002)
+        if select.select([sys.stdin], [], [], 0.002)[0]:
+            break
 """
-"""Keeps opening connections from many addresses, and sends nothing."""
+"""Keeps opening connections from many addresses, and sends nothing. Ends when its input is closed."""
 HELLO = """
 import ssl, urllib.request
 urllib.request.urlopen("https://127.0.0.1:8006/join", context=ssl._create_unverified_context())
@@ -79,13 +80,11 @@ def test_a_host_joins_while_another_one_takes_all_places(made: list[NamespaceHos
     """A host with many addresses cannot keep others from joining."""
     hp1, hp2, attacker = made
     addresses = [f"10.100.0.{number}" for number in ADDRESSES]
-    command = attacker.command(sys.executable, "-c", OCCUPY, hp1.address(), *addresses)
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as occupying:
-        try:
-            assert occupying.stdout is not None and occupying.stdout.readline() == "ready\n"
-            add(hp2, hp1)
-        finally:
-            occupying.kill()
+    words = sys.executable, "-c", OCCUPY, hp1.address(), *addresses
+    with attacker.start_command(*words, stdin=subprocess.PIPE) as flood:
+        assert flood.stdout is not None and flood.stdout.readline() == "ready\n"
+        add(hp2, hp1)
+    assert flood.returncode == 0  # it has lasted until now, and does not disturb the next tests
 
 
 def test_guests_of_the_former_cluster_do_not_prevent_a_join(made: list[NamespaceHost]) -> None:
