@@ -32,7 +32,7 @@ class Opening(NamedTuple):
         fields = _parse(line)
         credential, address = fields.get("credential"), fields.get("address")
         # Without a credential, the daemon would grant the permissions of this process, which runs as root.
-        if not isinstance(credential, str) or not credential:
+        if not isinstance(credential, str) or not credential or not credential.isascii():
             raise InvalidMessage("the first message does not name a user")
         try:
             return cls(credential, str(ipaddress.ip_address(str(address).partition("%")[0])))

@@ -19,6 +19,7 @@ def test_the_opening_names_the_user_and_an_address():
     [
         {"address": "10.0.0.9"},
         {"credential": "", "address": "10.0.0.9"},  # would connect to the daemon as root
+        {"credential": "\ud800", "address": "10.0.0.9"},  # cannot be sent to the daemon
         {"credential": None, "address": "10.0.0.9"},
         {"credential": "anna:1:x"},
         {"credential": "anna:1:x", "address": "-f root"},  # is an argument of `login`
