@@ -99,10 +99,19 @@ class Host:
         state: str = "",
         peer: str = "",
     ) -> AsyncIterator[Activity]:
-        """Reserve a guest for an operation; see Activity. Raises Busy if another one has it."""
+        """Reserve a guest for an operation; see Activity. Raises Busy if another one has it.
+
+        If an urgent one has waited in vain, it kills the guest's QEMU, which could prolong the other one forever.
+        """
         deadline = time.monotonic() + _ABORT_TIMEOUT
         while (other := self.activities.get(vmid)) is not None:
             yields = other.rank < rank or other.is_ending
+            is_stuck = yields and other.state != "undecided" and time.monotonic() > deadline
+            if is_stuck and rank is Rank.URGENT and (instance := self.running(vmid)) is not None:
+                self.note(vmid, f"is killed, because it has been busy for too long: {other.what}")
+                await instance.kill()
+                deadline = time.monotonic() + _ABORT_TIMEOUT
+                continue
             if not yields or other.state == "undecided" or time.monotonic() > deadline:
                 raise Busy(f"guest {vmid} is busy: {other.what}", other.detail, busy=True)
             other.aborted = other.aborted or what

@@ -128,16 +128,18 @@ async def _wait_until_off(activity: Activity, instance: Instance, seconds: float
 
 async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
     """Switch a guest off at once, and abort its shutdown or migration. Needs no quorum."""
+    was_running = host.running(vmid) is not None
     async with host.occupy(vmid, "it is being stopped", caller, Rank.URGENT) as activity:
         if (instance := host.running(vmid)) is not None:
             await instance.quit()
-            await host.announce(activity, "was stopped")
         else:
             guest = await tree.require_guest(host.cluster, vmid, linearizable=False)
             if guest.node != (await tree.require_node(host.cluster))["name"]:
                 raise Conflict(f"guest {vmid} has just moved to another node", "run the command again")
+        if changed := was_running or instance is not None:
+            await host.announce(activity, "was stopped")
         await stay_stopped(host, activity)
-        return {"changed": instance is not None}
+        return {"changed": changed}
 
 
 async def stay_stopped(host: Host, activity: Activity) -> None:

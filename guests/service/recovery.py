@@ -9,6 +9,7 @@ from clusterd.client import ClientError, Failed
 from guests.cluster import tree
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import QemuGone
+from guests.qemu.places import read_record
 from guests.service import arrival, memory_transfer
 from guests.service.activity import Activity
 from guests.service.departure import resume_after_migration
@@ -78,10 +79,28 @@ async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
     """
     async with host.occupy(vmid, "it may belong to another node") as activity:
         guest, instance = await tree.find_guest(host.cluster, vmid), host.running(vmid)
-        others = {node["name"] for node in (await host.cluster.nodes())["nodes"] if not node["local"]}
+        others = await _other_nodes(host)
         if instance is not None and guest is not None and guest.node in others:
             await instance.kill()
             await host.announce(activity, f"was still running on another node than {guest.node}, and was killed there")
         elif instance is not None and guest is None and without_file:
             await instance.quit()
             await host.announce(activity, "was stopped, because its file was removed")
+
+
+async def kill_if_elsewhere(host: Host, vmid: int) -> None:
+    """Kill a QEMU whose guest belongs to another node, without waiting for the operation that has the guest.
+
+    A QEMU that its guest has taken over can prolong any operation, and can send all of its memory and then run on.
+    """
+    instance, record = host.running(vmid), read_record(host.places.record(vmid, arrival.KIND))
+    guest = await tree.find_guest(host.cluster, vmid)  # read last: a guest that has arrived by then is this node's
+    if instance is None or guest is None or (record and arrival.Arrival(*record).revision == guest.revision):
+        return
+    if guest.node in await _other_nodes(host) and instance.process.exists():
+        await instance.kill()
+        host.note(vmid, f"belongs to {guest.node} now, so its QEMU here was ended")
+
+
+async def _other_nodes(host: Host) -> set[str]:
+    return {node["name"] for node in (await host.cluster.nodes())["nodes"] if not node["local"]}

@@ -166,6 +166,7 @@ class Supervisor:
         work: Callable[[], Coroutine[Any, Any, object]],
         pause: float = 0.2,
         is_copy: bool = False,
+        even_if_busy: bool = False,
     ) -> None:
         """Start some work, unless the guest is busy or the work was done a moment ago. Report a failure.
 
@@ -176,7 +177,9 @@ class Supervisor:
         other = self._host.activities.get(vmid)
         if wait > 0:
             self._wake_in(wait)
-        elif key not in self._busy and (other is None or (other.rank is Rank.BACKGROUND and not is_copy)):
+        elif key not in self._busy and (
+            other is None or even_if_busy or (other.rank is Rank.BACKGROUND and not is_copy)
+        ):
             self._busy[key] = is_copy
             self._host.spawn(self._attempt(vmid, subject, work, pause))
 
@@ -265,7 +268,10 @@ class Supervisor:
             text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {WITHOUT_FILE:g} s"
             trouble = Trouble("warning", text, "Restore its file", code="guest_without_file")
             host.set_trouble(vmid, "file", trouble if vmid in missing else None)
-            if left <= 0 or view.owners.get(vmid) in others:
+            if (activity := host.activities.get(vmid)) is not None and view.owners.get(vmid) in others:
+                if activity.state != "arriving" or not host.places.record(vmid, arrival.KIND).exists():
+                    self._begin(vmid, "owner", partial(recovery.kill_if_elsewhere, host, vmid), even_if_busy=True)
+            elif left <= 0 or view.owners.get(vmid) in others:
                 self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=left <= 0))
             else:
                 self._wake_in(left)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 from collections.abc import Callable
@@ -19,13 +20,14 @@ class FakeQemu:
     status: its run state.
     end:    `quit` or `killed` after its end.
     hangs:  it does not end, as if it waited for its storage.
+    stalls: the command that it never answers, as if its guest had taken it over.
     hooks:  for the commands of its monitor.
     others: all QEMUs that were started for the same guest.
     """
 
     def __init__(self, disks: list[Path], incoming: bool, hooks: Hooks, others: list[FakeQemu]) -> None:
         self.state, self.status, self.end = "S", "inmigrate" if incoming else "prelaunch", ""
-        self.migration = "none"
+        self.migration, self.stalls = "none", ""
         self.hangs = self.has_run = self.was_second = False
         self.jobs: list[dict[str, Any]] = []
         self.exit_handle = os.eventfd(0)
@@ -52,6 +54,8 @@ class FakeQemu:
 
     async def execute(self, command: str, arguments: Any = None, **_: object) -> Any:
         self._hooks.fire(command)
+        while command == self.stalls and self.state:
+            await asyncio.sleep(0.5)
         if self.state != "S":
             raise QemuGone("QEMU does not answer")
         match command:
