@@ -42,6 +42,7 @@ class Guard:
         self._silence = Silence(boot_time())
         self._votes, self._counted = 0, ("", 0.0)  # the configured votes; the ring and the time of their count
         self._killed: set[Process] = set()
+        self._paused: set[Process] = set()  # only for the log, because a QEMU can send itself the same signals
 
     def enforce(self) -> bool:
         """Ask for the verdict once and act on it. Return False while a killed guest has not ended."""
@@ -56,10 +57,15 @@ class Guard:
                 self._log.warning(f"guest {name}: killed: no majority for {patience} s, so another node may start it")
             elif action is Action.PAUSE and not is_paused and process not in self._killed:
                 process.send(signal.SIGSTOP)
-                self._log.warning(f"guest {name}: paused: this node is not part of a majority")
+                if process not in self._paused:
+                    self._log.warning(f"guest {name}: paused: this node is not part of a majority")
+                self._paused.add(process)
             elif action is Action.RUN and is_paused:
                 process.send(signal.SIGCONT)
-                self._log.info(f"guest {name}: continues: this node is part of a majority again")
+                if process in self._paused:
+                    self._log.info(f"guest {name}: continues: this node is part of a majority again")
+                self._paused.discard(process)
+        self._paused = {process for process in self._paused if process.exists()}
         self._killed = {process for process in self._killed if process.exists()}
         return not self._killed
 

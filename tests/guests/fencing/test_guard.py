@@ -140,3 +140,17 @@ def test_systemd_gets_no_sign_of_life_while_a_killed_guest_has_not_ended(
     with pytest.raises(SystemExit):
         guard.run_guard("socket", rack.n1.places, rack.log)
     assert rounds == ["realtime lock ready alive", "", "", "alive"]
+
+
+@pytest.mark.parametrize(("state", "lines"), [("S", ["paused", "killed"]), ("T", [])], ids=["continues", "stops"])
+def test_a_qemu_that_signals_itself_neither_escapes_nor_fills_the_log(rack: Rack, state: str, lines: list[str]) -> None:
+    rack.start_protected(patience=2)
+    qemu = rack.n1.qemus["100"]
+    rack.logged.clear()
+    if state == "S":
+        rack.cut(rack.n1)
+    for _ in range(10):
+        qemu.state = qemu.state and state
+        rack.wait(0.3)
+    assert [line.split(": ")[1] for line in rack.logged] == lines
+    assert qemu.condition == ("killed" if lines else "running")
