@@ -13,6 +13,7 @@ class ProcessStat(NamedTuple):
     session:   process id of the session's leader.
     cpu:       user and system time, in clock ticks.
     start:     clock ticks from boot to the start of the process; unique in combination with the process id.
+    threads:   their number, including a main thread that has ended.
     """
 
     state: str
@@ -20,6 +21,7 @@ class ProcessStat(NamedTuple):
     session: int
     cpu: int
     start: int
+    threads: int = 1
 
     @property
     def ended(self) -> bool:
@@ -45,6 +47,7 @@ def decode(data: bytes) -> ProcessStat:
         session=int(fields[3]),
         cpu=int(fields[11]) + int(fields[12]),
         start=int(fields[19]),
+        threads=int(fields[17]),
     )
 
 

@@ -11,9 +11,15 @@ from typing import Annotated, Any, NotRequired
 from pydantic import AfterValidator, Field, TypeAdapter
 from typing_extensions import TypedDict
 
+
+def clean_text(text: str) -> str:
+    """Return QEMU's text as one short, printable line."""
+    return "".join(filter(str.isprintable, text[:300]))
+
+
 _Name = Annotated[str, Field(pattern=r"^[\w#.-]{1,80}$")]
-_Text = Annotated[str, AfterValidator(lambda text: "".join(filter(str.isprintable, text[:300])))]
-_Count = Annotated[int, Field(ge=0, lt=1 << 63)]
+_Text = Annotated[str, AfterValidator(clean_text)]
+_Count = Annotated[int, Field(ge=0, lt=1 << 56)]  # so that the sum for all disks fits into a message
 _FEW = Field(max_length=512)  # a guest has at most 57 disks, and each up to six block nodes
 
 

@@ -1,7 +1,8 @@
 """Forbids the system calls with which a QEMU could misuse the descriptors that it is given. Source: seccomp(2).
 
 A disk's file could get blocks beyond its end, which no limit on its size counts. The TCP socket of a transfer belongs
-to the host's network, and could be connected anew to any address. QEMU's own filter and systemd's allow both.
+to the host's network, and could be connected anew to any address. A tap device could outlive its guest, or
+get an address that its bridge adopts, which interrupts the host's connections. QEMU's filter and systemd's allow these.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ _FORBIDDEN = (  # a call is forbidden if these bits of this argument have this v
     ("fallocate", 1, _KEEP_SIZE | _PUNCH_HOLE, _KEEP_SIZE),
     ("fallocate", 1, _INSERT_RANGE, _INSERT_RANGE),
     *(("ioctl", 1, 0xFFFF, request) for request in (0x5828, 0x582A, 0x5839)),  # FS_IOC_RESVSP, RESVSP64, ZERO_RANGE
+    *(("ioctl", 1, 0xFFFF, request) for request in (0x54CA, 0x54CB, 0x8924)),  # TUNSETIFF, TUNSETPERSIST, SIOCSIFHWADDR
 )
 _ALLOW, _REFUSE = step(RETURN, 0x7FFF0000), step(RETURN, 0x00050000 | errno.EPERM)
 _CALL, _ARGUMENTS = 0, 16  # offsets in `struct seccomp_data`

@@ -7,7 +7,7 @@ same PCI slots as with Proxmox VE, so that a guest's network interfaces keep the
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from guests.config.devices import CARD_MODELS, Card, Disk
@@ -41,7 +41,8 @@ class Descriptors(NamedTuple):
 
 def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> list[str]:
     """Return the arguments for a guest. incoming: it waits for a migration instead of booting."""
-    pairs = [*_common(machine.name, given), *_board(machine), *_ports(machine, given), *_controllers(machine)]
+    cds = [disk.key for disk in machine.disks if disk.cdrom]
+    pairs = [*_common(machine.name, given, cds), *_board(machine), *_ports(machine, given), *_controllers(machine)]
     pairs += [("-device", _disk(machine, disk)) for disk in machine.disks]
     for card in machine.cards:
         pairs += [("-netdev", f"tap,id={card.key},fd={given.taps[card.key]}"), ("-device", _card(machine, card))]
@@ -53,10 +54,11 @@ def disks_arguments(name: str, given: Descriptors) -> list[str]:
     return _flatten([*_common(name, given), ("-machine", "none")])
 
 
-def block_node(name: str, image: Image, fdset: int) -> dict[str, Any]:
+def block_node(name: str, image: Image, fdset: int, *, locks: bool = True) -> dict[str, Any]:
     """Return the options of `blockdev-add` for an image whose descriptors are in a set."""
     shared = {"read-only": len(image.descriptors) == 1, "discard": "unmap", "cache": {"direct": image.direct}}
-    file = {"driver": "host_device" if image.is_device else "file", "filename": f"/dev/fdset/{fdset}", "locking": "on"}
+    file = {"driver": "host_device" if image.is_device else "file", "filename": f"/dev/fdset/{fdset}"}
+    file["locking"] = _switch(locks)
     backing = {"backing": None} if image.format == "qcow2" else {}
     return {"driver": image.format, "node-name": name, **shared, **backing, "file": {**file, **shared}}
 
@@ -65,14 +67,15 @@ def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
     return ["-S", "-nodefaults", "-no-user-config", *(word for pair in pairs for word in pair)]
 
 
-def _common(name: str, given: Descriptors) -> Arguments:
+def _common(name: str, given: Descriptors, cds: Collection[str] = ()) -> Arguments:
+    """Yield the options of every QEMU. It ignores the locks on `cds`, where any guest's QEMU could set some."""
     yield from (("-name", name), ("-display", "none"), ("-sandbox", SANDBOX), ("-msg", "timestamp=on"))
     for monitor in ("monitor", "power"):
         yield "-chardev", _socket(monitor, given)
         yield "-mon", f"chardev={monitor},mode=control"
     for fdset, (key, image) in enumerate(given.images.items(), 1):
         yield from (("-add-fd", f"fd={descriptor},set={fdset}") for descriptor in image.descriptors)
-        yield "-blockdev", json.dumps(block_node(key, image, fdset))
+        yield "-blockdev", json.dumps(block_node(key, image, fdset, locks=key not in cds))
 
 
 def _socket(name: str, given: Descriptors) -> str:

@@ -13,7 +13,7 @@ from qemu.qmp import ExecuteError, Message, QMPClient, QMPError, Runstate
 
 from clusterd.client import Failed
 from clusterd.control import sockets
-from guests.qemu.answers import check_answer
+from guests.qemu.answers import check_answer, clean_text
 
 TIMEOUT = 30.0
 """Seconds to wait for an answer. Some commands flush the guest's disks."""
@@ -76,7 +76,7 @@ class Monitor:
                     client.send_fd_scm(descriptor)
                 return check_answer(command, await client.execute(command, arguments))
         except ExecuteError as error:
-            raise QemuRefused(f"QEMU: {str(error)[:300]}") from None
+            raise QemuRefused(f"QEMU: {clean_text(str(error))}") from None
         except TimeoutError:
             raise QemuGone(f"QEMU has not answered for {timeout:g} s") from None
         except (QMPError, OSError, EOFError):

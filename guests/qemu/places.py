@@ -42,7 +42,7 @@ class Process(NamedTuple):
         with suppress(OSError):
             stat = read_stat(self.pid)
             # The main thread of a killed process ends first. Others may still be writing to a disk.
-            if stat.start == self.start and not (stat.ended and len(os.listdir(f"/proc/{self.pid}/task")) < 2):  # noqa: PTH208
+            if stat.start == self.start and not (stat.ended and stat.threads < 2):
                 return stat.state
         return ""
 

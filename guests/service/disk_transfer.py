@@ -12,7 +12,7 @@ import socket
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NoReturn
 
 from clusterd.cli.output import format_size
 from clusterd.client import Failed
@@ -30,9 +30,15 @@ _STALL = 60.0  # seconds for which a job may make no progress, for example becau
 _ZEROING = 6 * 3600.0  # the same at its start, when it fills the target with zeros and reports nothing
 
 
+class _Nodes(dict[str, dict[str, Any]]):
+    def __missing__(self, name: str) -> NoReturn:
+        raise QemuGone(f"QEMU denies that it has the disk {name}")
+
+
 async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
-    """Return QEMU's description of each block node, by name."""
-    return {node["node-name"]: node for node in await instance.execute("query-named-block-nodes", {"flat": True})}
+    """Return QEMU's description of each block node, by name. A name that is missing raises QemuGone."""
+    nodes = await instance.execute("query-named-block-nodes", {"flat": True})
+    return _Nodes({node["node-name"]: node for node in nodes})
 
 
 async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:

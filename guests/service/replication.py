@@ -111,7 +111,8 @@ async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Vo
         size = await sender.mirror({key: key for key in local})
         await sender.finish_mirrors()
         await activity.step(f"copied all of {', '.join(local)}: {format_size(size)}, encrypted")
-    changes = (await changed_blocks.read_changes(instance, local, node))[base]
+    if (changes := (await changed_blocks.read_changes(instance, local, node)).get(base)) is None:
+        raise Failed("QEMU has lost its list of changed blocks")
     for key, volume in local.items():
         await _add_delta(
             host, instance, key, host.volumes.scratch(volume, "changes"), offer.sizes[key], sum(changes.values())

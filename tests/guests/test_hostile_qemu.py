@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import socket
+import subprocess
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable
@@ -16,18 +17,19 @@ from typing import Any
 
 import pytest
 
+from clusterd.host.process_stat import read_stat
 from guests.config.machine import parse_machine
-from guests.qemu import launcher, output, starter
+from guests.qemu import command_line, launcher, output, starter
 from guests.qemu.limits import compute_limits
-from guests.qemu.monitor import Monitor, QemuGone
-from guests.qemu.places import Places
+from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
+from guests.qemu.places import Places, Process
 from guests.qemu.volumes import Image
-from guests.service.disk_transfer import read_sizes
+from guests.service.disk_transfer import read_nodes, read_sizes
 from tests.harness.waiting import wait_until
 
 MIB, GIB = 1 << 20, 1 << 30
 ATTACK = """
-import ctypes, errno, mmap, os, socket, sys
+import ctypes, errno, fcntl, mmap, os, socket, sys
 console, disk = map(int, sys.argv[1:])
 def allocate():
     if ctypes.CDLL(None, use_errno=True).fallocate(disk, 1, ctypes.c_long(0), ctypes.c_long(1 << 20)):
@@ -43,6 +45,9 @@ for name, attempt in {
     "more": lambda: mmap.mmap(-1, 8 << 30, mmap.MAP_PRIVATE | 0x4000),  # MAP_NORESERVE
     "connect": lambda: socket.socket().connect(("127.0.0.1", 9)),
     "fast": lambda: socket.socket().sendto(b"x", socket.MSG_FASTOPEN, ("127.0.0.1", 9)),
+    "address": lambda: fcntl.ioctl(console, 0x8924, bytes(40)),  # SIOCSIFHWADDR; without the filter, ENOTTY
+    "persist": lambda: fcntl.ioctl(console, 0x400454CB, 1),  # TUNSETPERSIST
+    "attach": lambda: fcntl.ioctl(console, 0x400454CA, bytes(40)),  # TUNSETIFF
     "create": lambda: os.close(os.open("/dev/shm", os.O_TMPFILE | os.O_WRONLY)),
 }.items():
     try:
@@ -74,6 +79,7 @@ def test_the_limits_hold_without_systemd_and_without_the_service(tmp_path: Path,
     wait_until(lambda: b"create=" in places.console(1).read_bytes())
     assert places.console(1).read_text().split()[1:] == [
         *("disk=ok", "beyond=EFBIG", "allocate=EPERM", "memory=ok", "more=ENOMEM", "connect=EPERM", "fast=EPERM"),
+        *("address=EPERM", "persist=EPERM", "attach=EPERM"),
         "create=EROFS" if is_root else "create=ok",
     ]
     for path in (places.console(1), places.log(1)):
@@ -144,9 +150,10 @@ async def monitor_of(folder: Path, answer: bytes, on_event: Callable[[str], None
         ("query-status", {"status": "running", "more": "x" * 2 * MIB}),
         ("query-jobs", [{"id": "a", "status": "ready", "current-progress": 1, "total-progress": 1}] * 600),
         ("query-migrate", {"ram": {"dirty-sync-count": 1 << 70, "remaining": 0, "total": 0}}),
+        ("query-migrate", {"ram": {"dirty-sync-count": 1 << 62, "remaining": 0, "total": 0}}),
         ("qom-get", "../../etc/shadow"),
     ],
-    ids=["shape", "type", "size", "count", "number", "path"],
+    ids=["shape", "type", "size", "count", "number", "summand", "path"],
 )
 async def test_an_invalid_answer_counts_as_none(tmp_path: Path, command: str, value: object) -> None:
     async with monitor_of(tmp_path, b'{"id": ID, "return": %s}' % json.dumps(value).encode(), print) as monitor:
@@ -187,3 +194,41 @@ async def test_qemu_does_not_choose_the_size_of_volumes_on_other_nodes() -> None
 
     instance: Any = SimpleNamespace(sizes={"scsi0": 512}, execute=lie)
     assert await read_sizes(instance, ["scsi0"]) == {"scsi0": 512}
+
+
+async def test_a_refusal_is_one_printable_line(tmp_path: Path) -> None:
+    answer = rb'{"id": ID, "error": {"class": "GenericError", "desc": "a\nb\u001bc\ud800"}}'
+    async with monitor_of(tmp_path, answer, print) as monitor:
+        with pytest.raises(QemuRefused) as refusal:
+            await monitor.execute("cont")
+    assert refusal.value.message == "QEMU: abc"
+
+
+async def test_a_disk_that_qemu_denies_is_no_internal_error() -> None:
+    async def deny(*_: object) -> object:
+        return []
+
+    instance: Any = SimpleNamespace(execute=deny)
+    with pytest.raises(QemuGone, match="scsi0"):
+        (await read_nodes(instance))["scsi0"]
+
+
+def test_a_lock_on_a_cd_image_keeps_no_other_guest_from_starting() -> None:
+    machine = parse_machine(100, "ide2: local:iso/a.iso,media=cdrom\nide0: local:100/vm-100-disk-0.raw")
+    images = {"ide2": Image((5,), "raw", False, False), "ide0": Image((6, 7), "raw", False, False)}
+    given = command_line.Descriptors({"monitor": 3, "power": 4}, images, {})
+    nodes = [json.loads(one) for one in command_line.guest_arguments(machine, given, incoming=False) if one[0] == "{"]
+    assert {node["node-name"]: node["file"]["locking"] for node in nodes} == {"ide2": "off", "ide0": "on"}
+
+
+def test_a_qemu_whose_threads_keep_changing_has_not_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A listing of its threads stops at one that ends meanwhile, and then has only the main thread."""
+    code = "import ctypes, os, threading; threading.Thread(target=os.read, args=(0, 1)).start()"
+    code += "; ctypes.CDLL(None).pthread_exit(0)"
+    with subprocess.Popen([sys.executable, "-I", "-S", "-c", code], stdin=subprocess.PIPE) as child:
+        wait_until(lambda: read_stat(child.pid).ended)
+        process = Process(child.pid, read_stat(child.pid).start)
+        monkeypatch.setattr(os, "listdir", lambda _: [str(child.pid)])
+        assert process.exists()
+        child.kill()
+        wait_until(lambda: not process.exists())

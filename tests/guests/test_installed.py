@@ -80,6 +80,7 @@ def test_qemu_has_no_root_no_files_and_no_network(nodes: list[NamespaceHost]) ->
     for place in ("/tmp", "/var/tmp", "/dev/shm", "/dev/mqueue", "/run"):
         user = "nsenter", "--target", pid, "--mount", "--setuid", status["Uid"].split()[0]
         assert host.run(*user, "touch", f"{place}/x", check=False).returncode == 1
+    assert host.run(*user, "sh", "-c", ": </dev/ptmx", check=False).returncode != 0
     assert "infinity" not in host.run("systemctl", "show", "--property=MemoryMax,TasksMax", UNIT).stdout
     assert not any(host.run("readlink", f"/proc/{pid}/fd/{one}").stdout.startswith(("/", "socket")) for one in "12")
     assert "master vmbr0" in host.run("ip", "link", "show", "tap106i0").stdout

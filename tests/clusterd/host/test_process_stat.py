@@ -15,7 +15,7 @@ def test_the_name_of_a_process_may_contain_anything(name: bytes) -> None:
     """Fields are counted from the last parenthesis (proc(5))."""
     fields = b" ".join(b"%d" % number for number in range(4, 53))
     stat = decode(b"1 (" + name + b") S " + fields)
-    assert stat == ProcessStat("S", parent=4, session=6, cpu=14 + 15, start=22)
+    assert stat == ProcessStat("S", parent=4, session=6, cpu=14 + 15, start=22, threads=20)
 
 
 def test_a_process_that_ended_has_no_start_time() -> None:
