@@ -33,7 +33,9 @@ CONFIG = Path("/etc/corosync/corosync.conf")
 ORIGINAL = Path("/etc/corosync/corosync.conf.before-import")
 AUTHKEY = Path("/etc/corosync/authkey")
 EDIT = "change the file on all nodes; corosync need not reload it"
-_HOST_PATHS = ("logfile", "keyfile", "state_dir", "watchdog_device")
+_HOST_PATHS = ("logfile", "keyfile", "state_dir", "watchdog_device", "nss_db_dir")
+_HARMLESS = ("totem", "nodelist", "quorum", "logging", "system", "store", "web")
+"""The sections whose new keys corosync gets, except for paths and commands."""
 _COEFFICIENT_MS = 650
 
 
@@ -159,6 +161,7 @@ def convert_back(current: bytes, original: bytes) -> bytes:
     current:  clusterd's configuration.
     original: the file before the import. It is the basis unless nodes, links or the quorum device have changed.
     """
+    current = _without_lines(current, _find_new_rights(current, original))
     version = max(version_of(current), version_of(original)) + 1
     changes = _find_changes(current, original)
     if changes:
@@ -200,6 +203,25 @@ def list_new_paths(current: bytes, original: bytes) -> list[str]:
     return _list_new_keys(current, original, lambda name: name.rpartition(".")[2] in _HOST_PATHS)
 
 
+def list_new_rights(current: bytes, original: bytes) -> list[str]:
+    """Return the paths of the other new keys that corosync must not get.
+
+    One is `uidgid`: whom corosync admits can make it write to any file, as root.
+    """
+    return sorted(set(_find_new_rights(current, original).values()))
+
+
+def _find_new_rights(current: bytes, original: bytes) -> dict[int, str]:
+    """Return line -> path for `list_new_rights`. Like corosync, treat a dot in a name as the start of a section."""
+    old = {(section, key.name, key.value) for section, key in parse(original, []).walk()}
+    found = {}
+    for section, key in parse(current, []).walk():
+        path = f"{section}.{key.name}".removeprefix(".")
+        if (section, key.name, key.value) not in old and (path.split(".")[0] not in _HARMLESS or "exec_" in section):
+            found[key.line] = path
+    return found
+
+
 def _list_new_keys(current: bytes, original: bytes, is_wanted: Callable[[str], bool]) -> list[str]:
     new, old = (
         {(key.name, key.value) for _, key in parse(text, []).walk() if is_wanted(key.name)}
@@ -210,7 +232,10 @@ def _list_new_keys(current: bytes, original: bytes, is_wanted: Callable[[str], b
 
 def _without_keys(text: bytes, names: Collection[str]) -> bytes:
     """Return the text without the keys of these names, in whichever section they are."""
-    lines = {key.line for _, key in parse(text, []).walk() if key.name in names}
+    return _without_lines(text, {key.line for _, key in parse(text, []).walk() if key.name in names})
+
+
+def _without_lines(text: bytes, lines: Collection[int]) -> bytes:
     return b"\n".join(line for number, line in enumerate(text.split(b"\n"), 1) if number not in lines)
 
 

@@ -92,6 +92,9 @@ class ToCorosync(HostChangeover):
             findings.warn(f"the heuristic {name} is omitted, because corosync-qdevice would run it as root")
         for name in old_config.list_new_paths(self.config.text, original):
             findings.warn(f"the new value of {name} is omitted, because corosync would open that file as root")
+        for name in old_config.list_new_rights(self.config.text, original):
+            hint = f"if you have set it yourself, add it to {old_config.CONFIG} afterwards"
+            findings.warn(f"the new value of {name} is omitted, because it could give others root's rights", hint)
         if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.place) is not None:
             with findings.attempt(), Client(self.place.socket, name="clusterctl") as client:
                 old_device.check_way_back(client, self.config, text)

@@ -82,3 +82,29 @@ def test_root_opens_no_path_that_was_changed_since(other: bytes) -> None:
     changed = old_config.convert(old, KEYS, {}).replace(b"/var/log/own", b"/root/.bashrc")
     back = old_config.convert_back(changed.replace(b"exec_old", other + b"exec_old"), old)
     assert b"/var/log/own" in back and b"bashrc" not in back
+
+
+DEEP_CHANGE = b"logging {\nlogger_subsys {\nsubsys: QUORUM\ndebug: on\n}\n}\n"
+"""With such a change, corosync gets clusterd's text instead of its old one."""
+
+
+@pytest.mark.parametrize(
+    "added",
+    [
+        b"uidgid {\nuid: evil\n}\n",
+        b"uidgid.uid: evil\n",
+        b"nozzle {\nname: evil\n}\n",
+        b"quorum.device.heuristics.exec_a {\nb: /tmp/evil\n}\n",
+        b"quorum.device.net {\nnss_db_dir: /tmp/evil\n}\n",
+    ],
+)
+def test_corosync_gets_no_right_that_was_added_since(added: bytes) -> None:
+    """Whom corosync admits can make it log to any file, as root. It also reads a name with dots as a path."""
+    old = OLD + b"uidgid {\nuid: own\n}\n"
+    back = old_config.convert_back(old_config.convert(old, KEYS, {}) + DEEP_CHANGE + added, old)
+    assert b"uid: own" in back and b"QUORUM" in back and b"evil" not in back
+
+
+def test_the_omitted_rights_are_named() -> None:
+    changed = old_config.convert(OLD, KEYS, {}) + b"uidgid {\ngid: 7\n}\nweb {\nterminal: on\n}\n"
+    assert old_config.list_new_rights(changed, OLD) == ["uidgid.gid"]
