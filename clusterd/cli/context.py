@@ -107,10 +107,12 @@ class CommandContext:
         """Access files with the rights of the daemon's user inside the `with` block (clusterd/host/owner.py)."""
         from clusterd.control import sockets
         from clusterd.control.server.credentials import peer_of
-        from clusterd.host.owner import rights_of
+        from clusterd.host.owner import rights_of, rights_of_owner
 
         with sockets.connect(self.socket(), self.client().timeout) as connection:
             daemon = peer_of(connection)
+        if daemon.uid == 0:  # the owner of the directory could have put a link to any socket of root's there
+            return rights_of_owner(os.path.dirname(os.path.abspath(self.socket())))
         return rights_of(daemon.uid, daemon.gid)
 
     # output

@@ -64,7 +64,8 @@ def keys(facts: NodeFacts) -> Finding:
     ):
         return skipped("only root and the daemon's user may read the keys")
     try:
-        read_keys(*paths, facts.config)
+        with facts.owner_rights():
+            read_keys(*paths, facts.config)
     except KeyFileError as error:
         return problem(str(error), facts.damage_hint or "See 'Another file is damaged' in docs/operations.md")
     return ok(f"{paths[0]} and {paths[1].name} are valid")

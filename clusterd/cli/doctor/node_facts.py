@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import argparse
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -136,11 +137,21 @@ class NodeFacts:
         """True if the checked node belongs to a lab."""
         return bool(self._context.options["node"]) or bool(self.options.lab)
 
+    @contextmanager
+    def owner_rights(self) -> Iterator[None]:
+        """Access the daemon's files with the rights of its user inside the `with` block (clusterd/host/owner.py)."""
+        directory = self.options.config.parent
+        with ExitStack() as rights:
+            if self.pid is not None:  # whoever controls the socket has chosen the process, and thus the paths
+                rights.enter_context(owner.rights_of_owner(Path(self._context.socket()).absolute().parent))
+            rights.enter_context(owner.rights_of_owner(directory))
+            yield
+
     @cached_property
     def file_text(self) -> str | None:
         """The text of corosync.conf on disk, or None if it cannot be read."""
         try:
-            with owner.rights_of_owner(self.options.config.parent):
+            with self.owner_rights():
                 return str(self.options.config.read_bytes().decode("utf-8", "replace"))
         except OSError:
             return None
@@ -163,8 +174,7 @@ class NodeFacts:
         from clusterd.state.config_files import read_config
 
         try:
-            rights = owner.rights_of_owner(self.options.config.parent)
-            return read_config(self.options.config, self.options.state, self.options.node, rights=rights)
+            return read_config(self.options.config, self.options.state, self.options.node, rights=self.owner_rights())
         except ConfigError as error:
             self.config_errors = error.lines
             return None

@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from clusterd.__main__ import arguments
+from clusterd.cli.context import CommandContext
+from clusterd.cli.doctor import configuration
+from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.host import owner
+from clusterd.state.config_files import load_for_this_host
+from tests.clusterd.fake import CONFIG
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("root")]
 USER = 12345
+OPTIONS = {"json": False, "node": None, "lab": None}
 
 
 @pytest.fixture
@@ -62,3 +70,26 @@ def test_only_the_content_of_a_directory_changes_its_owner(place: Path):
     owner.change_owner(place, USER, USER)
     assert {(place / name).stat().st_uid for name in ("one", "one/two", "one/two/log")} == {USER}
     assert place.parent.stat().st_uid == 0
+
+
+def test_a_link_to_a_socket_of_root_lends_no_rights(place: Path):
+    """The daemon's user can replace its socket between an answer and root's question about who has sent it."""
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(place.parent / "s"))
+        listener.listen()
+        (place / "s").symlink_to(place.parent / "s")
+        with CommandContext({}, {**OPTIONS, "socket": str(place / "s")}).daemon_rights():
+            assert os.geteuid() == USER
+
+
+@pytest.mark.parametrize("config, key", [("place/corosync.conf", "place/authkey"), ("corosync.conf", "shadow")])
+def test_doctor_opens_no_file_of_root_for_the_daemon(place: Path, config: str, key: str):
+    """The daemon's user chooses the links in its directory, and the process whose options name the files."""
+    (place.parent / "shadow").chmod(0o600)
+    (place / "authkey").symlink_to(place.parent / "shadow")
+    (place.parent / config).write_text(CONFIG)
+    facts = NodeFacts(CommandContext({}, {**OPTIONS, "socket": str(place / "s")}))
+    words = ["--config", str(place.parent / config), "--key", str(place.parent / key), "--node", "n1"]
+    facts.__dict__.update(status={}, pid=1, options=arguments().parse_args(words))
+    facts.__dict__["config"] = load_for_this_host(CONFIG.encode(), "", "n1")
+    assert "Permission denied" in configuration.keys(facts).message
