@@ -56,7 +56,7 @@ def check_owner(state: Path) -> None:
     except KeyError:
         text = f"{state} belongs to user id {owner}, which has no name on this host: change its owner first"
         raise Refused(text) from None
-    raise Refused(f"{state} belongs to {name}: run runuser -u {name} -- clusterd --local")
+    raise Refused(f"{state} belongs to {name}: run runuser --pty -u {name} -- clusterd --local")
 
 
 def find_config(

@@ -167,7 +167,7 @@ def test_the_state_of_another_user_is_refused(tmp_path: Path):
     if os.geteuid() == 0:
         other, owner = tmp_path, "daemon"
         os.chown(tmp_path, 1, -1)
-    with pytest.raises(Refused, match=f"run runuser -u {owner} -- clusterd --local"):
+    with pytest.raises(Refused, match=f"run runuser --pty -u {owner} -- clusterd --local"):
         local_mode.check_owner(other)
 
 
