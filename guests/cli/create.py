@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import stat
@@ -14,7 +13,7 @@ from typing import Any, NamedTuple
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import format_size
-from clusterd.client import ClientError, Denied, UsageError
+from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
 from guests.cli.session import Session, command
 from guests.cluster import numbers, tree
@@ -23,9 +22,12 @@ from guests.config import counter, storage
 from guests.config.guest_file import guest_path
 from guests.config.storage import Storages, Volume
 from guests.qemu.folders import is_private, name_of
+from guests.qemu.images import ImageFile, NeedsOtherFile, convert_image, detect_format, measure_image
+from guests.qemu.launcher import Launcher
+from guests.qemu.monitor import QemuRefused
 from guests.qemu.places import Places
 from guests.qemu.programs import run_program
-from guests.qemu.volumes import Volumes, read_header
+from guests.qemu.volumes import Volumes
 
 _DEFAULTS = {"memory": "2048", "cpu": "x86-64-v2-AES"}
 _DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
@@ -53,7 +55,7 @@ async def create(session: Session) -> int:
             Path(path).write_bytes(counter.counter_disk())
         if path and not node["local"]:
             raise UsageError("an image can only be imported on the guest's node", f"run this command on {node['name']}")
-        source = _examine(path, opened) if path else None
+        source = _examine(_find_places(context), path, opened) if path else None
         order = _order(context, source)
         vmid = int((await session.ask(node["name"], "create", vmid=context["ID"], order=order))["id"])
         if source is not None:
@@ -83,23 +85,29 @@ def _order(context: CommandContext, source: _Source | None) -> dict[str, Any]:
     }
 
 
-def _examine(path: str, opened: ExitStack) -> _Source:
+def _examine(places: Places, path: str, opened: ExitStack) -> _Source:
     """Describe an image. One that refers to other files is refused: they could be any files of this host."""
     pinned = name_of(descriptor := os.open(path, os.O_PATH | os.O_CLOEXEC))
     opened.callback(os.close, descriptor)
     if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a reference after the check
         original, pinned = pinned, _create_draft(opened)
         run_program("cp", "--sparse=always", original, pinned)
-    refusal = UsageError(f"{path} refers to other files", "if you trust it, first merge them with `qemu-img convert`")
-    late = f"cannot read {path}"
-    if call_within(PROGRAM_TIMEOUT, partial(read_header, pinned), late).needs_other_file:  # `info` would open them
-        raise refusal
-    read = partial(run_program, "qemu-img", "info", "--output=json", pinned)
-    info = json.loads(call_within(PROGRAM_TIMEOUT, read, late))
-    extents = info.get("format-specific", {}).get("data", {}).get("extents", ())
-    if "backing-filename" in info or any(one["filename"] != str(pinned) for one in extents):
-        raise refusal
-    return _Source(path, pinned, info["format"], info["virtual-size"])
+    try:
+        image_format = call_within(PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
+        size = measure_image(*_prepare_qemu(places, opened), ImageFile(pinned, image_format))
+    except NeedsOtherFile:
+        hint = "if you trust it, first merge them with `qemu-img convert`"
+        raise UsageError(f"{path} refers to other files", hint) from None
+    except QemuRefused as error:
+        raise Failed(f"cannot import {path}: {error.message}") from None
+    return _Source(path, pinned, image_format, size)
+
+
+def _prepare_qemu(places: Places, opened: ExitStack) -> tuple[Launcher, str]:
+    """Return the launcher and the name for this command's QEMU. Only root can start a unit or use the host's places."""
+    if os.geteuid() != 0 and not places.in_lab:
+        places = Places(Path(opened.enter_context(tempfile.TemporaryDirectory())))
+    return Launcher(places, Volumes(places), lambda: None), f"import-{os.getpid()}"
 
 
 def _create_draft(opened: ExitStack) -> Path:
@@ -115,15 +123,15 @@ def _find_places(context: CommandContext) -> Places:
     return Places(folder if is_lab else None)
 
 
-def _write_image(volumes: Volumes, source: _Source, volume: Volume, size: int) -> None:
+def _write_image(places: Places, source: _Source, volume: Volume, size: int) -> None:
     """Fill an empty volume of `size` bytes."""
-    convert = "qemu-img", "convert", "-n", "-t", "writeback", "-f", source.format, "-O", volume.format, source.pinned
-    with volumes.pin(volume) as target, ExitStack() as opened:
+    with Volumes(places).pin(volume) as target, ExitStack() as opened:
+        convert = partial(convert_image, *_prepare_qemu(places, opened), ImageFile(source.pinned, source.format))
         if volume.format == "raw" or is_private(target):
-            run_program(*convert, target)
+            convert(ImageFile(target, volume.format))
             return
         run_program("qemu-img", "create", "-q", "-f", volume.format, draft := _create_draft(opened), size)
-        run_program(*convert, draft)
+        convert(ImageFile(draft, volume.format))
         with draft.open("rb") as reader, target.open("wb") as writer:
             shutil.copyfileobj(reader, writer)
             writer.flush()
@@ -136,7 +144,7 @@ async def _import(session: Session, source: _Source, vmid: int, node: str, stora
         storages = Storages((await tree.read_file(session.cluster, storage.PATH)).text, node)
         volume = storages.new_volume(storage_name, vmid, 0)
         try:
-            _write_image(Volumes(_find_places(session.context)), source, volume, size)
+            _write_image(_find_places(session.context), source, volume, size)
         except PermissionError as error:
             raise Denied(f"cannot write to {volume}: {error.strerror}", "run the command as root") from None
     except (ClientError, OSError, KeyboardInterrupt):

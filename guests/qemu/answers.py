@@ -46,7 +46,9 @@ class _Descriptor(TypedDict, total=False):
     opaque: _Text
 
 
-_Image = TypedDict("_Image", {"virtual-size": _Count, "format-specific": NotRequired[_Format]})
+_Image = TypedDict(
+    "_Image", {"virtual-size": _Count, "backing-filename": NotRequired[_Text], "format-specific": NotRequired[_Format]}
+)
 _Node = TypedDict(
     "_Node",
     {"node-name": _Name, "ro": bool, "image": _Image, "dirty-bitmaps": NotRequired[Annotated[list[_Bitmap], _FEW]]},

@@ -31,12 +31,14 @@ class Descriptors(NamedTuple):
     images:  by the disk's key, which is also the name of its block node.
     taps:    by the card's key.
     console: receives the output of the first serial port; None without one.
+    lifeline: see Launch.
     """
 
     sockets: Mapping[str, int]
     images: Mapping[str, Image]
     taps: Mapping[str, int]
     console: int | None = None
+    lifeline: int | None = None
 
 
 def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> list[str]:

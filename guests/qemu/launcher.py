@@ -13,11 +13,12 @@ import os
 import re
 import resource
 import shutil
+import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -41,6 +42,7 @@ from guests.qemu.volumes import Image, Volumes
 
 _KVM, _CGROUPS = Path("/dev/kvm"), Path("/sys/fs/cgroup")
 _START_TIMEOUT = 60.0
+_NO_GUEST = {"text": "", "down": 0}
 
 
 def unit_of(name: str) -> str:
@@ -94,20 +96,30 @@ class Launcher:
         """
         record = {"text": text, "down": machine.startup.down}
         prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
-        return await self._launch(machine.vmid, str(machine.vmid), machine, record, prepare)
+        return await self._launch(self._places.log(machine.vmid), str(machine.vmid), machine, record, prepare)
 
     async def launch_disks(self, vmid: int, images: Mapping[str, Callable[[], Image]]) -> Instance:
         """Start a QEMU that only copies disks. Raises ClientError and OSError.
 
         images: the name of a block node -> a function that opens its image, in a thread.
         """
+        prepare = partial(_prepare_disks, images, None)
+        return await self._launch(self._places.log(vmid), f"{vmid}-disks", None, _NO_GUEST, prepare)
 
-        def prepare(folder: Path, opened: ExitStack) -> tuple[list[str], Descriptors]:
-            kept = {key: _keep_image(opened, open_image()) for key, open_image in images.items()}
-            given = Descriptors(_listen(folder, opened, []), kept, {})
-            return command_line.disks_arguments(folder.name, given), given
-
-        return await self._launch(vmid, f"{vmid}-disks", None, {"text": "", "down": 0}, prepare)
+    @asynccontextmanager
+    async def launch_helper(self, name: str, images: Mapping[str, Callable[[], Image]]) -> AsyncIterator[Instance]:
+        """Yield a QEMU as `launch_disks` does, which ends with the block, or with this process, and leaves no files."""
+        folder = self._places.run / name
+        self._places.run.mkdir(0o700, parents=True, exist_ok=True)
+        with ExitStack() as opened:
+            theirs, _ = (_keep(opened, end) for end in os.pipe())
+            prepare = partial(_prepare_disks, images, theirs)
+            instance = await self._launch(folder / "log", name, None, _NO_GUEST, prepare)
+            try:
+                yield instance
+            finally:
+                await instance.quit()
+                await asyncio.to_thread(self._clear, folder)
 
     def _prepare_guest(
         self,
@@ -141,17 +153,17 @@ class Launcher:
 
     async def _launch(
         self,
-        vmid: int,
+        log: Path,
         name: str,
         machine: Machine | None,
         record: Mapping[str, object],
         prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
     ) -> Instance:
         """Start QEMU and wait until it answers. prepare: opens its descriptors and returns its arguments."""
-        folder, log = self._places.run / name, self._places.log(vmid)
+        folder = self._places.run / name
         if self._places.process(name):
-            raise Failed(f"an earlier QEMU of guest {vmid} has not ended", "check whether its storage hangs")
-        before = log.stat().st_size if log.exists() else 0
+            raise Failed(f"an earlier QEMU ({name}) has not ended", "check whether its storage hangs")
+        before = log.stat().st_size if log.exists() and log.parent != folder else 0
         process = await asyncio.to_thread(self._spawn, folder, log, machine, record, prepare)
         instance = Instance(folder, process, self._on_change)
         try:
@@ -162,6 +174,12 @@ class Launcher:
             raise Failed(f"QEMU did not start: {_last_message(log, before) or error.message}") from None
         return instance
 
+    def _clear(self, folder: Path) -> None:
+        """Remove what is left of a QEMU that has ended. Its unit may outlive it for a moment, and needs the folder."""
+        if self.uses_systemd:
+            run_program("systemctl", "stop", unit_of(folder.name))
+        shutil.rmtree(folder, ignore_errors=True)
+
     def _spawn(
         self,
         folder: Path,
@@ -170,9 +188,7 @@ class Launcher:
         record: Mapping[str, object],
         prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
     ) -> Process:
-        if self.uses_systemd:
-            run_program("systemctl", "stop", unit_of(folder.name))  # the unit may outlive its QEMU for a moment
-        shutil.rmtree(folder, ignore_errors=True)
+        self._clear(folder)
         folder.mkdir(0o700)
         (folder / "keys").mkdir()
         (folder / "keys").chmod(0o755)  # QEMU's user reaches it only through the descriptor
@@ -180,7 +196,8 @@ class Launcher:
             arguments, given = prepare(folder, opened)
             keys = _keep(opened, os.open(folder / "keys", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
             images = [descriptor for image in given.images.values() for descriptor in image.descriptors]
-            descriptors = [keys, *given.sockets.values(), *images, *given.taps.values(), *filter(None, [given.console])]
+            descriptors = [keys, *given.sockets.values(), *images, *given.taps.values()]
+            descriptors += filter(None, [given.console, given.lifeline])
             sizes = {key: read_size(image) for key, image in given.images.items()}
             write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys, "sizes": sizes})
             log = _keep(opened, _open_log(log_path))
@@ -188,8 +205,26 @@ class Launcher:
             fcntl.flock(lock, fcntl.LOCK_EX)
             limits = compute_limits(machine, given.images.values())
             resources = [(resource.RLIMIT_FSIZE, limits.file_size), (resource.RLIMIT_CORE, 0)]
-            launch = Launch([find_program(QEMU), *arguments], descriptors, log, given.console, lock, resources)
+            command = [find_program(QEMU), *arguments]
+            launch = Launch(command, descriptors, log, given.console, lock, resources, given.lifeline)
             return (_start_unit if self.uses_systemd else _start_process)(folder, launch, limits)
+
+
+def _prepare_disks(
+    images: Mapping[str, Callable[[], Image]], lifeline: int | None, folder: Path, opened: ExitStack
+) -> tuple[list[str], Descriptors]:
+    """Open the descriptors of a QEMU without a guest, and return its arguments."""
+    kept = {key: _keep_image(opened, open_image()) for key, open_image in images.items()}
+    given = Descriptors(_listen(folder, opened, []), kept, {}, lifeline=lifeline)
+    return command_line.disks_arguments(folder.name, given), given
+
+
+def _attach_lifeline(launch: Launch, process: Process) -> None:
+    """Make the kernel send SIGKILL where it would send SIGIO. Source: fcntl(2), "Managing signals"."""
+    if launch.lifeline is not None:
+        fcntl.fcntl(launch.lifeline, fcntl.F_SETOWN, process.pid)
+        fcntl.fcntl(launch.lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(launch.lifeline, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def _start_unit(folder: Path, launch: Launch, limits: Limits) -> Process:
@@ -199,6 +234,7 @@ def _start_unit(folder: Path, launch: Launch, limits: Limits) -> Process:
         run_program("systemctl", "start", unit)
         pid = run_program("systemctl", "show", "--value", "--property=MainPID", unit)
         process = _record_process(folder, int(pid))
+        _attach_lifeline(launch, process)
         with listener.accept()[0] as connection:
             write_record(folder / "starter", None)  # systemd opens it for ExecStop too
             settings = f"MemoryMax={limits.memory}", f"MemorySwapMax={limits.memory}", f"TasksMax={limits.tasks}"
@@ -220,6 +256,7 @@ def _start_process(folder: Path, launch: Launch, limits: Limits) -> Process:
             child = subprocess.Popen(command, stdin=given, stdout=log, stderr=log, cwd="/", env=module_environment())
         child.returncode = 0  # prevents a warning: Instance waits for it, or it outlives this process
         process = _record_process(folder, child.pid)
+        _attach_lifeline(launch, process)
         send_launch(connection, _limit_mappings(launch, limits))
     return process
 

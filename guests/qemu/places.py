@@ -1,6 +1,7 @@
 """Defines the files that the service keeps on its host, and identifies the processes that they name.
 
     RUN/NAME/           one QEMU. NAME is the guest's number, or `NUMBER-disks` for a QEMU that only copies its disks
+                        (`NUMBER-merge` and `import-PID` for those of images.py, which keep their `log` here)
         process         its process id and start time
         launch          the guest's file and the sizes of its disks as of the start, and the time of the start
         patience        exists if the guest is protected; see guests/config/protection.py

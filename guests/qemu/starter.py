@@ -36,6 +36,7 @@ class Launch(NamedTuple):
     console:     the one of `descriptors` that is the file for its console, if any.
     lock:        stays open until these two files have all of its output.
     limits:      setrlimit(2)'s number of a resource, and its limit.
+    lifeline:    the one of `descriptors` that reads a pipe, if any. QEMU is killed when the other end is closed.
     """
 
     command: list[str]
@@ -44,6 +45,7 @@ class Launch(NamedTuple):
     console: int | None
     lock: int
     limits: list[tuple[int, int]]
+    lifeline: int | None = None
 
 
 def send_launch(connection: socket.socket, launch: Launch) -> None:

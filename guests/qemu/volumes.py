@@ -173,8 +173,8 @@ class Volumes:
     def pin(self, volume: Volume) -> Iterator[Path]:
         """Yield a name under which this process and its children reach a volume, and no other file.
 
-        Raises ConfigRefused for an image that needs another file. A program that has this user's rights may interpret
-        a qcow2 image only if it `is_private`, because others could add such a reference at any time.
+        Raises ConfigRefused for an image that needs another file. Unless a qcow2 image `is_private`, others could add
+        such a reference at any time.
         """
         self.activate(volume)
         with self._pin_place(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:

@@ -7,7 +7,6 @@ that applies it to `VOLUME.copy`. That step can be repeated after a crash, and i
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
@@ -15,8 +14,9 @@ from typing import Literal, NamedTuple
 from clusterd.client import ConfigRefused
 from guests.config.storage import Storages, Volume
 from guests.qemu.folders import is_private
+from guests.qemu.images import ImageFile, merge_image
+from guests.qemu.launcher import Launcher
 from guests.qemu.places import Places, read_record, remove_record, write_record
-from guests.qemu.programs import run_program
 from guests.qemu.volumes import Volumes
 
 _KIND = "copy"
@@ -45,6 +45,7 @@ class Copies:
     def __init__(self, places: Places, volumes: Volumes) -> None:
         self._places = places
         self._volumes = volumes
+        self._launcher = Launcher(places, volumes, lambda: None)
         records = {vmid: read_record(places.record(vmid, _KIND)) for vmid in places.recorded(_KIND)}
         self._copies = {vmid: Copy(*record) for vmid, record in records.items() if record}
 
@@ -69,7 +70,7 @@ class Copies:
             return
         for volume in map(storages.volume, copy.sizes):
             if copy.step == "merge":
-                self._merge(volume)
+                self._merge(vmid, volume)
             elif self._volumes.exists(volume.variant("new")):
                 self._volumes.remove(volume.variant("copy"))
                 self._volumes.rename(volume.variant("new"), volume.variant("copy"))
@@ -129,7 +130,7 @@ class Copies:
         with self._volumes.pin(copy) as pinned:
             return volume.storage.kind != "dir" or is_private(pinned)
 
-    def _merge(self, volume: Volume) -> None:
+    def _merge(self, vmid: int, volume: Volume) -> None:
         copy, delta = volume.variant("copy"), self._volumes.scratch(volume, "delta")
         self._volumes.activate(copy)  # first: a storage that is late has no delta either
         if not self._volumes.exists(delta):
@@ -139,10 +140,7 @@ class Copies:
             if not is_device and not (is_private(base_path) and is_private(delta_path)):
                 text = f"another user or host can change {self._volumes.path(copy)} or its changed blocks"
                 raise ConfigRefused(text, "make them root's alone, with chown and chmod")
-            file = {"driver": "host_device" if is_device else "file", "filename": str(base_path)}
-            base = {"driver": volume.format, "file": file, **({"backing": None} if volume.format == "qcow2" else {})}
-            image = {"driver": "qcow2", "file": {"driver": "file", "filename": str(delta_path)}, "backing": base}
-            run_program("qemu-img", "commit", "-q", "-d", "-t", "writeback", f"json:{json.dumps(image)}")
+            merge_image(self._launcher, f"{vmid}-merge", delta_path, ImageFile(base_path, volume.format))
         self._volumes.remove(delta)
 
     def _save(self, vmid: int, copy: Copy) -> None:

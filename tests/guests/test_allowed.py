@@ -13,7 +13,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.client import ConfigRefused, UsageError
 from guests.cli import create, storage
 from guests.config.storage import Storages
-from guests.qemu import allowed, folders, places
+from guests.qemu import allowed, folders, images, places
 from guests.qemu.volumes import Volumes
 from tests.guests.site import needs_qemu
 
@@ -95,24 +95,25 @@ def test_an_import_writes_only_to_an_allowed_storage(tmp_path: Path) -> None:
     disk.touch()
     volume = Storages(f"dir: s\n\tpath {tmp_path}\n", "n1").volume("s:100/a.raw")
     with pytest.raises(ConfigRefused, match="has not allowed"):
-        create._write_image(Volumes(places.Places()), create._Source("", Path(), "raw", 1), volume, 1)
+        create._write_image(places.Places(), create._Source("", Path(), "raw", 1), volume, 1)
 
 
 @pytest.mark.full
 @needs_qemu
-def test_an_import_on_a_file_server_gives_qemu_img_only_private_files(tmp_path: Path, monkeypatch) -> None:
+def test_an_import_on_a_file_server_gives_qemu_only_private_files(tmp_path: Path, monkeypatch) -> None:
     volumes, volume = Volumes(places.Places(tmp_path)), Storages("", "n1").volume("local:100/a.qcow2")
     volumes.create(volume, 1 << 20)
     (source := tmp_path / "source").write_bytes(b"\7" * 512)
-    seen, run = set[Path](), create.run_program
+    seen, open_image = set[Path](), images._open
 
-    def record(name: str, *words: object) -> str:
-        seen.update(word.readlink() for word in words if isinstance(word, Path) and name == "qemu-img")
-        return run(name, *words)
+    def record(image: images.ImageFile, *modes: int) -> object:
+        seen.add(image.path.readlink())
+        return open_image(image, *modes)
 
-    monkeypatch.setattr(create, "run_program", record)
+    monkeypatch.setattr(images, "_open", record)
     monkeypatch.setattr(folders, "_LOCAL_SYSTEMS", ())
     with ExitStack() as opened:
-        create._write_image(volumes, create._examine(str(source), opened), volume, 1 << 20)
+        lab = places.Places(tmp_path)
+        create._write_image(lab, create._examine(lab, str(source), opened), volume, 1 << 20)
     subprocess.run(["qemu-io", "-c", "read -q -P 7 0 512", volumes.path(volume)], check=True)
     assert seen and not seen & {source, volumes.path(volume)}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 
 from clusterd.client import ConfigRefused, Failed
 from guests.config.storage import Storages
+from guests.qemu.images import ImageFile
 from guests.service.copies import Copy
 from tests.guests.service.rack import LOCAL, UUID, Rack
 
@@ -22,15 +22,14 @@ class PowerFailure(BaseException):
     """Ends the service between two changes of its files."""
 
 
-def commit_image(*words: str) -> None:
-    """Stand in for `qemu-img commit`: the changed blocks replace the whole base."""
-    image = json.loads(words[-1].removeprefix("json:"))
-    Path(image["backing"]["file"]["filename"]).write_bytes(Path(image["file"]["filename"]).read_bytes())
+def merge_image(_: object, __: str, changes: Path, base: ImageFile) -> None:
+    """Stand in for QEMU: the changed blocks replace the whole base."""
+    base.path.write_bytes(changes.read_bytes())
 
 
 @pytest.fixture(autouse=True)
 def _old_copy(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("guests.service.copies.run_program", commit_image)
+    monkeypatch.setattr("guests.service.copies.merge_image", merge_image)
     rack.n2.keep_copy(sizes=SIZES)
     write_both(rack, "copy", "old")
 
@@ -89,7 +88,7 @@ def test_an_update_remains_unfinished_while_its_storage_is_late(rack: Rack, step
 
 
 @pytest.mark.parametrize("suffix", ["copy", "delta"])
-def test_an_image_that_other_users_can_change_is_not_given_to_qemu_img(rack: Rack, suffix: str) -> None:
+def test_an_image_that_other_users_can_change_is_not_merged(rack: Rack, suffix: str) -> None:
     write_both(rack, "delta", "new")
     rack.n2.path(f"{LOCAL}.{suffix}").chmod(0o666)
     with pytest.raises(ConfigRefused):

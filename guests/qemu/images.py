@@ -1,0 +1,156 @@
+"""Measures, converts and merges images whose content is not trusted. All functions block, and raise Failed and OSError.
+
+A QEMU without a guest does the work, confined like any other (launcher.py). qemu-img cannot: it opens images only by
+name, so it would need the rights of their owner. No option keeps QEMU from opening the data file that a qcow2 header
+names, so callers pass only images that they have checked, and that nobody else can change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import stat
+from collections.abc import AsyncIterator, Coroutine, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+from clusterd.client import Failed
+from guests.qemu.instance import Instance
+from guests.qemu.launcher import Launcher
+from guests.qemu.places import sync_path
+from guests.qemu.volumes import Image, read_header
+
+_FORMATS = {  # by the first bytes; all others are raw
+    "qcow": rb"QFI\xfb\0\0\0\x01",
+    "qcow2": rb"QFI\xfb",
+    "qed": rb"QED\0",
+    "vmdk": rb"KDMV|COWD",
+    "vhdx": rb"vhdxfile",
+    "vpc": rb"conectix",
+    "vdi": rb".{64}\x7f\x10\xda\xbe",
+    "parallels": rb"WithoutFreeSpace|WithouFreSpacExt",
+    "luks": rb"LUKS\xba\xbe",
+    "bochs": rb"Bochs Virtual HD Image",
+    "cloop": rb"#!/bin/sh\n#V2\.0 Format\n",
+}
+_WITH_BACKING = ("qcow", "qcow2", "qed", "vmdk")
+_LIST_OF_EXTENTS = rb"KDMV.{8}\0{8}|(#[^\n]*\n| *\r?\n)*version=[123]\r?\n"  # VMDK: without a capacity, or as text
+_BUSY_TIMEOUT = 3600.0  # seconds; QEMU may not answer while it flushes a slow disk
+_T = TypeVar("_T")
+
+
+class NeedsOtherFile(Failed):
+    """An image has a backing file, or keeps its data in other files."""
+
+    def __init__(self) -> None:
+        super().__init__("the image refers to other files")
+
+
+class ImageFile(NamedTuple):
+    """A file or a block device, and the format of its content."""
+
+    path: Path
+    format: str
+
+
+def detect_format(path: Path) -> str:
+    """Return QEMU's name of an image's format. Raises NeedsOtherFile if merely opening it would open another file."""
+    with path.open("rb") as file:
+        start = file.read(2048)
+    if re.match(_LIST_OF_EXTENTS, start, re.DOTALL) or read_header(path).needs_other_file:
+        raise NeedsOtherFile
+    return next((name for name, magic in _FORMATS.items() if re.match(magic, start, re.DOTALL)), "raw")
+
+
+def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:
+    """Return the bytes that a guest sees of an image. name: of the QEMU. Raises NeedsOtherFile."""
+
+    async def measure() -> int:
+        async with _launch(launcher, name, source.path, None) as qemu:
+            return await _add_source(qemu, source.format)
+
+    return _run(measure())
+
+
+def convert_image(launcher: Launcher, name: str, source: ImageFile, target: ImageFile) -> None:
+    """Copy an image to the start of another, and wait until that is on disk. See `measure_image`."""
+
+    async def convert() -> None:
+        async with _launch(launcher, name, source.path, target) as qemu:
+            size = await _add_source(qemu, source.format)
+            sparse = {"discard": "unmap", "detect-zeroes": "unmap"}
+            start = {"driver": "raw", "node-name": "start", "file": "target", "size": size}
+            await qemu.execute("blockdev-add", start | sparse)
+            await _run_job(qemu, "blockdev-mirror", {"target": "start", "sync": "full"})
+
+    _run(convert())
+    sync_path(target.path)
+
+
+def merge_image(launcher: Launcher, name: str, changes: Path, base: ImageFile) -> None:
+    """Write the blocks that a qcow2 image has to another image, and wait until that is on disk. Can be repeated."""
+
+    async def merge() -> None:
+        async with _launch(launcher, name, changes, base) as qemu:
+            await _add_source(qemu, "qcow2", backing="target")
+            await _run_job(qemu, "block-commit", {})
+
+    _run(merge())
+    sync_path(base.path)
+
+
+@asynccontextmanager
+async def _launch(launcher: Launcher, name: str, source: Path, target: ImageFile | None) -> AsyncIterator[Instance]:
+    """Yield a QEMU with the nodes `bytes` and `target`. The source counts as raw, so its header raises no limit."""
+    images = {"bytes": partial(_open, ImageFile(source, "raw"), os.O_RDONLY)}
+    if target is not None:
+        images["target"] = partial(_open, target, os.O_RDONLY, os.O_RDWR)
+    async with launcher.launch_helper(name, images) as qemu:
+        yield qemu
+
+
+def _open(image: ImageFile, *modes: int) -> Image:
+    descriptors = tuple(os.open(image.path, mode | os.O_CLOEXEC) for mode in modes)
+    return Image(descriptors, image.format, stat.S_ISBLK(os.fstat(descriptors[0]).st_mode), direct=False)
+
+
+async def _add_source(qemu: Instance, image_format: str, backing: str | None = None) -> int:
+    """Interpret the node `bytes` as the node `source`, and return its size. Raises NeedsOtherFile."""
+    list_nodes = partial(qemu.execute, "query-named-block-nodes", {"flat": True})
+    known = {node["node-name"] for node in await list_nodes()}
+    options = {"driver": image_format, "node-name": "source", "file": "bytes", "read-only": True}
+    await qemu.execute("blockdev-add", options | ({"backing": backing} if image_format in _WITH_BACKING else {}))
+    added = [node["image"] for node in await list_nodes() if node["node-name"] not in known]
+    if len(added) != 1 or (backing is None and "backing-filename" in added[0]):
+        raise NeedsOtherFile
+    return int(added[0]["virtual-size"])
+
+
+async def _run_job(qemu: Instance, command: str, arguments: Mapping[str, object]) -> None:
+    """Copy from the node `source`, until QEMU has written and flushed everything."""
+    await qemu.execute(command, {"job-id": "copy", "device": "source", "auto-dismiss": False, **arguments})
+    is_complete = False
+    while True:
+        for job in await qemu.execute("query-jobs", timeout=_BUSY_TIMEOUT):
+            if job["status"] == "concluded":
+                if "error" in job or not is_complete:
+                    raise Failed(f"QEMU cannot copy the image: {job.get('error', 'its job was cancelled')}")
+                return
+            if job["status"] == "ready" and not is_complete:
+                await qemu.execute("job-complete", {"id": "copy"}, timeout=_BUSY_TIMEOUT)
+                is_complete = True
+        await qemu.wait_change(1.0)
+
+
+def _run(work: Coroutine[Any, Any, _T]) -> _T:
+    """Run a coroutine in a loop and a thread of its own. After Ctrl-C, cancel it and wait for its end."""
+    with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as thread:
+        task = loop.create_task(work)
+        try:
+            return thread.submit(loop.run_until_complete, task).result()
+        finally:
+            loop.call_soon_threadsafe(task.cancel)
