@@ -11,27 +11,38 @@ from clusterd.client import AsyncClient, ClientError, Denied
 from clusterd.control.server.session import CHECK_INTERVAL
 
 
-async def wait_until_revoked(path: str, credential: str, permission: str) -> None:
-    """Return when the daemon refuses a credential, or its user has lost a permission.
+async def wait_until_revoked(path: str, credential: str, permission: str, patience: float | None = None) -> bool:
+    """Return True when the daemon refuses a credential, or its user has lost a permission.
 
-    A daemon that does not answer revokes nothing, because an administrator may be restarting it in a terminal. An open
-    stream counts as a use of the session, so the ticket is renewed.
+    An open stream counts as a use of the session, so the ticket is renewed.
 
     path:       the daemon's socket.
     permission: "read" or "write".
+    patience:   return False after this many seconds without an answer, which a restart needs. None waits for ever.
     """
-    while True:
-        await asyncio.sleep(CHECK_INTERVAL)
-        try:
-            async with AsyncClient(path, name="clusterd-web", credential=credential) as client:
-                if permission not in (await client.connect()).may:
-                    return
-        except Denied:
-            return
-        except ClientError:
-            continue
-        ticket = Ticket.parse(credential)
-        if ticket is not None and time.time() - ticket.issued > LIFETIME / 2:
-            with contextlib.suppress(ClientError):
-                async with AsyncClient(path, name="clusterd-web") as service:
-                    credential = (await service.renew_session(credential))["ticket"]
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(patience) as limit:
+            while True:
+                await asyncio.sleep(CHECK_INTERVAL)
+                try:
+                    async with AsyncClient(path, name="clusterd-web", credential=credential) as client:
+                        if permission not in (await client.connect()).may:
+                            return True
+                except Denied:
+                    return True
+                except ClientError:
+                    continue
+                if patience is not None:
+                    limit.reschedule(asyncio.get_running_loop().time() + patience)
+                credential = await _renew(path, credential)
+    return False
+
+
+async def _renew(path: str, credential: str) -> str:
+    """Return a new ticket for one that has reached half its lifetime, and otherwise the same credential."""
+    ticket = Ticket.parse(credential)
+    if ticket is not None and time.time() - ticket.issued > LIFETIME / 2:
+        with contextlib.suppress(ClientError):
+            async with AsyncClient(path, name="clusterd-web") as service:
+                return (await service.renew_session(credential))["ticket"]
+    return credential

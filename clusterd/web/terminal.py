@@ -5,7 +5,7 @@ The terminal of another node is reached through the web service there. Its certi
 authority, because it receives the user's credential.
 
 This module only passes messages on. clusterd/terminal/ asks the daemon whether the user may open a terminal.
-Each web service on the way closes the terminal when the user's session or API token ends.
+Each web service on the way closes the terminal when the user's session or API token ends, or cannot be checked.
 """
 
 from __future__ import annotations
@@ -37,6 +37,8 @@ MAX_MESSAGE = 64 * 1024
 """Maximum number of bytes in a message from a browser, as in clusterd/terminal/messages.py."""
 LAST_SECONDS = 4.0
 """Seconds for which a terminal outlasts its session, so that `clusterctl delnode` can finish in it."""
+UNCHECKED_SECONDS = 60.0
+"""Seconds for which a terminal stays open while the daemon does not answer, so that it can be restarted there."""
 _CONNECT_TIMEOUT = 10.0
 _PIECE = 16 * 1024
 
@@ -94,7 +96,8 @@ class Terminals:
     async def _until_revoked(self, browser: WebSocket, terminal: Coroutine[Any, Any, None]) -> None:
         """Run a terminal until it ends or its user is no longer an administrator. Raises the terminal's errors."""
         running = asyncio.create_task(terminal)
-        tasks = running, asyncio.create_task(self._callers.wait_until_revoked(browser, "write"))
+        revoked = asyncio.create_task(self._callers.wait_until_revoked(browser, "write", UNCHECKED_SECONDS))
+        tasks = running, revoked
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.wait([running], timeout=LAST_SECONDS)
@@ -102,10 +105,12 @@ class Terminals:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-        if running.cancelled():
+        if not running.cancelled():
+            running.result()
+        elif revoked.result():
             await browser.send_bytes(b"\r\nYour session has ended. Log in again.\r\n")
         else:
-            running.result()
+            await browser.send_bytes(b"\r\nclusterd cannot check your session. Use SSH or the console.\r\n")
 
 
 async def _open_here(browser: WebSocket, credential: str, address: str) -> None:

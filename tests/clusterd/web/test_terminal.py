@@ -189,3 +189,16 @@ def test_a_silent_terminal_ends_with_its_users_rights(
         assert b"Log in again" in browser.receive_bytes()
         with pytest.raises(WebSocketDisconnect):
             browser.receive_bytes()
+
+
+def test_a_terminal_ends_if_its_user_cannot_be_checked(
+    node: ServedNode, login: FakeTerminal, monkeypatch: pytest.MonkeyPatch
+):
+    """A revocation could not reach it."""
+    monkeypatch.setattr("clusterd.web.revocation.CHECK_INTERVAL", 0.01)
+    monkeypatch.setattr(terminal, "LAST_SECONDS", 0.0)
+    monkeypatch.setattr(terminal, "UNCHECKED_SECONDS", 0.1)
+    with Browser(node.path).websocket_connect(SERVER + HERE, headers={"origin": ORIGIN}) as browser:
+        assert browser.receive_bytes() == b"login: "
+        Path(node.path).unlink()
+        assert b"cannot check your session" in browser.receive_bytes()

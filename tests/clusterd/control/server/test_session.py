@@ -54,6 +54,13 @@ async def test_a_daemon_that_is_stopped_revokes_nothing():
         await asyncio.wait_for(wait_until_revoked("/nowhere", "t2", "write"), 0.05)
 
 
+@pytest.mark.full
+async def test_each_answer_of_the_daemon_renews_the_patience(serve: Callable[..., ServedNode]):
+    waiting = asyncio.create_task(wait_until_revoked(serve(users=Users()).path, "t1", "read", 0.5))
+    assert not (await asyncio.wait([waiting], timeout=0.7))[0]
+    waiting.cancel()
+
+
 def test_only_the_connection_that_ends_all_sessions_continues(
     serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch
 ):
