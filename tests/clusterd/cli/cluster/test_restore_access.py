@@ -6,6 +6,7 @@ import datetime as dt
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,11 +16,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from clusterd.admission.web_users import SALT, ApiToken
 from clusterd.client import Client, Failed
 from clusterd.host import disk_probe
-from clusterd.setup import certificates, discovery
-from clusterd.setup.backup import archive, encryption, restored_tree, signing
+from clusterd.setup import certificates, discovery, storages
+from clusterd.setup.backup import archive, encryption, new_host, restored_tree, signing
 from clusterd.setup.backup.archive import Backup
 from clusterd.setup.certificate_renewal import renew_certificates
 from clusterd.setup.processes import service
+from clusterd.state.node_paths import NodePaths
 from tests.clusterd.cli.cluster.test_qdevice import credentials
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
@@ -164,3 +166,27 @@ def test_a_new_host_lists_whom_it_revives_and_needs_the_signer(
     assert "clusterctl user remove anna" in shown and "uidgid.gid" in shown and "\x1b[2J" not in shown
     refused = cluster.restore(*host)
     assert (refused.status, signing.fingerprint(FOREIGN) in refused.err) == (8, True)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("verified", [True, False])
+def test_only_a_verified_backup_allows_its_storages(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node: ServedNode, verified: bool
+) -> None:
+    allowed: list[object] = []
+    set_addresses(monkeypatch)
+    monkeypatch.setattr(disk_probe, "time_writes", lambda *_: [0.0])
+    monkeypatch.setattr(discovery, "warn_of_same_name", lambda *_: None)
+    monkeypatch.setattr(service, "find_obstacles", lambda *_: [])
+    monkeypatch.setattr(storages, "allow_configured", lambda place, *_: allowed.append(place))
+
+    def start(place: NodePaths, *_: object) -> SimpleNamespace:
+        Path(place.socket).symlink_to(node.path)
+        return SimpleNamespace(pid=1, systemd=False)
+
+    monkeypatch.setattr(new_host, "restore_host", start)
+    cluster.forge(FOREIGN, config=CONFIG)
+    place = ("--socket", "none", "--config", "etc/corosync.conf", "--state", "state")
+    host = ("--as", "two", *(word if word.startswith("-") else str(tmp_path / word) for word in place))
+    run = cluster.restore(*host, *(("--signer", signing.fingerprint(FOREIGN)) if verified else ("--unverified",)))
+    assert (run.status, bool(allowed), "allows no storage" in run.out) == (0, verified, not verified)
