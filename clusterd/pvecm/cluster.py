@@ -5,13 +5,16 @@ from __future__ import annotations
 import contextlib
 import io
 from shlex import quote
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.output import write, write_stderr
+from clusterd.cli.output import printable, write, write_stderr
 from clusterd.cli.specs.pvecm_command import Failure
 from clusterd.client.errors import UsageError
 from clusterd.pvecm.clusterctl import clusterctl
 from clusterd.pvecm.status import connect
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
 
 
 def create(clustername: str, **options: Any) -> int:
@@ -30,25 +33,34 @@ def add(hostname: str, use_ssh: bool | None = None, **options: Any) -> int:
 
 
 def delnode(node: str) -> int:
-    """Remove a node. Print the same output as Proxmox VE and, on stderr, the node's guests and references to the node.
+    """Remove a node. Print the same output as Proxmox VE and, on stderr, what is left to do.
 
     Refuses to remove or kill an online node, because its vote may be needed for quorum. Guests do not prevent the
     removal: their host may continue to run them outside the cluster.
     """
-    from clusterd.setup import leave
+    from clusterd.cli.cluster.leave import describe_review
+    from clusterd.setup import authority_clients, exposure, leave
+
+    notes: list[str] = []
+
+    def confirm(found: Node) -> bool:
+        notes.extend(authority_clients.find_affected(client, found["name"]))
+        return True
 
     with connect() as client:
         try:
             removed, left = leave.remove_node(
-                client, node, leave=False, force=True, confirm=lambda _: True, report=lambda _: None
+                client, node, leave=False, force=True, confirm=confirm, report=lambda _: None, warn=notes.append
             )
         except UsageError:
             raise Failure("Cannot delete myself from cluster!") from None
+        review = exposure.find_exposures(client, removed["name"])
     write(f"Killing node {removed['id']}\n")
     if left.guests:
         write_stderr(f"nodes/{removed['name']} still contains the guests {', '.join(map(str, left.guests))}")
     if left.jobs:
         write_stderr(f"references to {removed['name']} remain in {left.describe_jobs()}")
+    write_stderr("\n".join([*map(printable, notes), describe_review(removed["name"], review)]))
     return 0
 
 

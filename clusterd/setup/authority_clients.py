@@ -41,7 +41,7 @@ def last_uses(values: Iterable[bytes]) -> dict[str, float]:
 def describe_affected(
     removed: str, nodes: Iterable[str], own: Collection[str], uses: Mapping[str, float], now: float
 ) -> list[str]:
-    """Return sentences that name the clients which need the new authority.
+    """Return sentences that name the clients which need the new authority, and its effect on backups.
 
     own:  the nodes that have a certificate of their own.
     uses: as from `last_uses`.
@@ -53,7 +53,9 @@ def describe_affected(
         clients.append(f"clients that reach {', '.join(with_own)} other than by a name in the own certificate")
     found = [
         f"The certificate authority is replaced. The new /etc/pve/{AUTHORITY} is needed by "
-        f"{', and by '.join(clients)}. Browsers among them will warn again."
+        f"{', and by '.join(clients)}. Browsers among them will warn again.",
+        "Backups get a new signer. Note the fingerprint that the next `clusterctl backup` prints; "
+        "earlier backups need --signer with the old one.",
     ]
     if recent := sorted(name for name, then in uses.items() if now - then < RECENT_DAYS * 86400):
         found.append(f"Check the programs with these API tokens, which are in use: {', '.join(recent)}.")

@@ -12,7 +12,9 @@ from __future__ import annotations
 import datetime as dt
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import Any
 
 from clusterd.admission import tokens, web_users
@@ -81,6 +83,7 @@ def plan_renewal(
     ]
     if authority is None or not certificates.key_matches(authority):
         authority, why = certificates.create_authority(found.cluster, now), "a certificate authority for the cluster"
+        made.revoked = replace or bool(strangers)
     elif strangers or replace:
         cause = f": {', '.join(strangers)} had the keys of the previous one" if strangers else ""
         authority, why = certificates.create_authority(found.cluster, now), f"a new certificate authority{cause}"
@@ -151,12 +154,29 @@ def renew_certificates(client: Client, force: bool = False, replace: bool = Fals
         made = plan_renewal(found, dt.datetime.now(dt.UTC), _domain(), force, replace)
         if not made.reasons or dry_run:
             return made.reasons
+        steps = transaction_steps(made)
+        if made.revoked:
+            _remove_obstacles(client, steps)
         try:
-            client.transaction(transaction_steps(made), revisions)
+            client.transaction(steps, revisions)
         except Conflict:  # another node changed them at the same time
             continue
         return made.reasons
     raise Conflict("other nodes keep changing the certificates", "run the command again")
+
+
+def _remove_obstacles(client: Client, steps: list[dict[str, Any]]) -> None:
+    """Delete directories where the steps need a file, and files where they need a directory.
+
+    A removed node could have put them there, so that the keys which it knows are never replaced.
+    """
+    needed = {step["path"]: "file" for step in steps if step["op"] == "put"}
+    for path in (step["path"] for step in steps if step["op"] == "mkdir"):
+        needed |= dict.fromkeys(accumulate(path.split("/"), lambda above, name: f"{above}/{name}"), "dir")
+    for path, kind in sorted(needed.items()):
+        with suppress(NotFound):
+            if client.stat(path)["type"] != kind:
+                client.remove(path, recursive=True)
 
 
 def read_certificates(client: Client) -> tuple[TreeCertificates, dict[str, int]]:

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from cfs.tree.permissions import is_private
 from clusterd.admission import password, tokens, totp, web_users
 from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.client import Client, ClientError, NotFound
@@ -17,6 +18,7 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.handlers.certificate_paths import AUTHORITY_KEY, RENAMING
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
 from quorum.device.credentials import PATH as DEVICE_KEY
+from quorum.device.credentials import DeviceCredentials
 
 _STORAGES, _OWN_KEY = "storage.cfg", "pveproxy-ssl.key"
 _SHOW_CONFIG = "clusterctl fs cat corosync.conf"
@@ -61,8 +63,10 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
     factors = tuple(name for name in accounts if totp.read_factor(_read(client, web_users.user_path(name)).encode()))
     lines = [line.split() for line in _read(client, AUTHORIZED_KEYS).splitlines() if not line.startswith("#")]
     ssh = tuple(words[-1][-40:] for words in lines if words and words[-1] != f"root@{node}")
-    own = tuple(path.split("/")[1] for path in _list_files(client, "nodes") if path.endswith(f"/{_OWN_KEY}"))
+    of_nodes = _list_files(client, "nodes")
+    own = tuple(path.split("/")[1] for path in of_nodes if path.endswith(f"/{_OWN_KEY}"))
     other = tuple(path for path in private if not any(f"{path}/".startswith(f"{one}/") for one in _COVERED))
+    other += tuple(filter(is_private, of_nodes))
     yield from _present(
         Exposure("users", "users and their passwords", users, "clusterctl user list"),
         Exposure("second_factors", "secrets of second factors", factors, "clusterctl user reset-totp NAME"),
@@ -71,9 +75,17 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
         Exposure("own_certificates", "keys of your own certificates", own, "clusterctl certificate show"),
         Exposure("private_files", "other private files", other, "clusterctl fs tree priv"),
     )
-    if DEVICE_KEY in private and "Node: " not in _read(client, DEVICE_KEY):
+    if DEVICE_KEY in private and not _is_replaceable(_read(client, DEVICE_KEY)):
         what = "the key for the arbiter, which only its administrator can replace"
         yield Exposure("arbiter_key", what, (), "clusterctl qdevice status")
+
+
+def _is_replaceable(credentials: str) -> bool:
+    """Return True if the cluster can replace this key for the arbiter by itself."""
+    try:
+        return bool(DeviceCredentials.decode(credentials.encode()).nodes)
+    except ValueError:
+        return False
 
 
 def _find_settings(client: Client, node: str) -> Iterator[Exposure]:

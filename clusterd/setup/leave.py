@@ -12,7 +12,7 @@ import json
 import os
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -127,6 +127,7 @@ def remove_node(
     force: bool,
     confirm: Callable[[responses.Node], bool],
     report: ReportStep,
+    warn: ReportStep,
 ) -> tuple[responses.Node, Leftovers]:
     """Remove a node, and replace all certificates whose private keys the node has. Return the node and its remaining
     data.
@@ -135,6 +136,7 @@ def remove_node(
     force:   remove the node even if guests are configured on it.
     confirm: called after all checks; if it returns False, nothing is changed.
     report:  called with a sentence for each completed step.
+    warn:    called with a sentence for each secret that could not be replaced.
     Raises UsageError, NotFound, NoQuorum, Conflict, and the errors of the removal itself.
     """
     node = find_node(client, wanted)
@@ -153,15 +155,31 @@ def remove_node(
         check_node_change(client, partial(amend.remove_node, node=node["id"]))
     if confirm(node):
         remove_from_nodelist(client, node, report)
-        try:
-            for reason in certificate_renewal.renew_certificates(client, replace=True):
-                report(f"created {reason}")
-            if made := quorum_device.renew_key(client, replace=True):
-                report(f"created {made}")
-            ssh_keys.forget_removed_nodes(client)
-        except ClientError as error:  # the removal itself is complete
-            report(f"not all keys that {name} had could be replaced; clusterd will retry: {error.message}")
+        _replace_secrets(client, name, report, warn)
     return node, left
+
+
+def _replace_secrets(client: Client, name: str, report: ReportStep, warn: ReportStep) -> None:
+    """Revoke what a removed node knows. A step that fails does not hold up the others."""
+
+    @contextlib.contextmanager
+    def step() -> Iterator[None]:
+        try:
+            yield
+        except ClientError as error:  # the removal itself is complete
+            warn(f"not all keys that {name} had could be replaced; clusterd will retry: {error.message}")
+
+    with step(), contextlib.suppress(NotFound):  # deleting works even in a full tree
+        client.remove(tokens.FOLDER, recursive=True)
+    with step():
+        ssh_keys.forget_node(client, name)
+        ssh_keys.forget_removed_nodes(client)
+    with step():
+        for reason in certificate_renewal.renew_certificates(client, replace=True):
+            report(f"created {reason}")
+    with step():
+        if made := quorum_device.renew_key(client, replace=True):
+            report(f"created {made}")
 
 
 def check_guests(name: str, left: Leftovers, force: bool) -> None:

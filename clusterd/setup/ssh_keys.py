@@ -99,6 +99,11 @@ def forget_removed_nodes(client: Client, dry_run: bool = False) -> list[str]:
     return removed
 
 
+def forget_node(client: Client, node: str) -> None:
+    """Delete the keys of a removed node from the shared files, whatever it has done to its other files."""
+    _change(client, (), lambda files: remove_keys(files, [node]), (), False)
+
+
 def _change(
     client: Client,
     paths: tuple[str, ...],

@@ -321,10 +321,10 @@ def certificates(context: CommandContext) -> int:
         made = certificate_renewal.renew_certificates(
             client, bool(context["force"]), bool(context["new-authority"]), dry_run
         )
-        if key := quorum_device.renew_key(client, dry_run):
-            made = [*made, key]
         if removed := ssh_keys.forget_removed_nodes(client, dry_run):
             made = [*made, f"lists of SSH keys without {', '.join(removed)}"]
+        if key := quorum_device.renew_key(client, dry_run):  # last, because the arbiter may be unreachable
+            made = [*made, key]
         if context["ssh"]:
             from clusterd.setup import ssh_host
 

@@ -36,7 +36,7 @@ def delnode(context: CommandContext) -> int:
         check_may_change(client)
         try:
             node, left = leaving.remove_node(
-                client, context["NODE"], leave=leave, force=force, confirm=confirmed, report=steps
+                client, context["NODE"], leave=leave, force=force, confirm=confirmed, report=steps, warn=steps.warn
             )
         except NotFound:
             return _already_removed(context, client)
@@ -58,11 +58,11 @@ def delnode(context: CommandContext) -> int:
     }
     would = f"{name} (id {node['id']}) would be removed"
     text = would if context["dry-run"] else _next_steps(name, left, files)
-    context.print_answer(answer, lambda: f"{text}\n\n{_describe_review(name, review)}")
+    context.print_answer(answer, lambda: f"{text}\n\n{describe_review(name, review)}")
     return 0
 
 
-def _describe_review(name: str, review: list[Exposure]) -> str:
+def describe_review(name: str, review: list[Exposure]) -> str:
     """Return a line for each thing to review, with its command."""
     from clusterd.setup.guests import join_first
 

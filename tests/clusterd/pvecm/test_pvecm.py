@@ -334,10 +334,10 @@ def test_delnode_lists_remaining_guests(pvecm: Pvecm, node: ServedNode, monkeypa
 
     gone, left = {"id": 3, "name": "n3"}, leave.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
     monkeypatch.setattr(leave, "remove_node", lambda *_, **options: (gone, left))
-    assert pvecm("delnode", "n3") == (
-        0,
-        "Killing node 3\n",
-        "nodes/n3 still contains the guests 101, 102\nreferences to n3 remain in replication.cfg (101-0)\n",
+    status, out, err = pvecm("delnode", "n3")
+    assert (status, out) == (0, "Killing node 3\n")
+    assert err.startswith(
+        "nodes/n3 still contains the guests 101, 102\nreferences to n3 remain in replication.cfg (101-0)\n"
     )
 
 
@@ -400,3 +400,14 @@ def test_a_host_is_not_added_from_a_member(pvecm: Pvecm):
         255,
         "a host cannot be added from a member: run `clusterctl add ADDRESS` on the new host\n",
     )
+
+
+def test_delnode_names_the_clients_and_the_keys_that_remain(pvecm: Pvecm, node: ServedNode):
+    node.backend.members = [1, 2]
+    with Client(node.path) as client:
+        client.mkdir("priv")
+        client.put("priv/qdevice.pem", b"damaged")
+    status, out, err = pvecm("delnode", "n3")
+    assert (status, out) == (0, "Killing node 3\n")
+    assert "all clients of n1, n2." in err and "not all keys that n3 had could be replaced" in err
+    assert "clusterctl qdevice status" in err

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from clusterd.admission import totp
-from clusterd.client import Client, Failed
+from clusterd.admission import tokens, totp
+from clusterd.admission.web_users import SALT
+from clusterd.client import Client, Failed, NotFound
+from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
+from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING
 from clusterd.host import disk_probe
-from clusterd.setup import certificate_renewal, leave
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS
+from clusterd.setup import certificate_renewal, leave, quorum_device
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
@@ -183,6 +188,8 @@ def test_what_the_node_could_have_planted_is_listed(ctl: Ctl, without_n3: Served
         "priv/authorized_keys": b"ssh-rsa AAAA root@n3\nssh-rsa BBBB eve\x1b[2J\n",
         "priv/storage/nas.pw": b"x",
         "nodes/n1/pveproxy-ssl.key": b"x",
+        "nodes/n1/priv/secret": b"x",
+        DEVICE_CREDENTIALS: b"Node: none\n",
         "storage.cfg": b"dir: etc\n\tpath /etc\n",
     }
     with Client(without_n3.path) as client:
@@ -197,7 +204,8 @@ def test_what_the_node_could_have_planted_is_listed(ctl: Ctl, without_n3: Served
         "api_tokens": ["backdoor"],
         "ssh_keys": ["eve\x1b[2J"],
         "own_certificates": ["n1"],
-        "private_files": ["priv/storage/nas.pw"],
+        "private_files": ["priv/storage/nas.pw", "nodes/n1/priv/secret"],
+        "arbiter_key": [],
         "nodes": ["n2"],
         "uidgid": ["gid 4711"],
         "storages": ["etc"],
@@ -206,3 +214,70 @@ def test_what_the_node_could_have_planted_is_listed(ctl: Ctl, without_n3: Served
     }
     text = ctl("delnode", "n3", option).out
     assert "# API tokens: backdoor" in text and "\x1b[2J" not in text
+
+
+def plant(client: Client, path: str, data: bytes | None) -> None:
+    """Replace an entry with a file, or with a directory if `data` is None."""
+    with suppress(NotFound):
+        client.remove(path, recursive=True)
+    client.mkdir(path if data is None else path.rpartition("/")[0], parents=True)
+    client.put(f"{path}/x" if data is None else path, data or b"")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("path", "data"),
+    [
+        *((path, None) for path in (SALT, AUTHORITY, AUTHORITY_KEY, "nodes/n1/pve-ssl.key")),
+        *((path, b"x") for path in ("priv/web", tokens.FOLDER, "nodes/n1", AUTHORITY_KEY)),
+    ],
+)
+def test_nothing_that_the_node_has_planted_keeps_its_secrets_valid(
+    ctl: Ctl, without_n3: ServedNode, path: str, data: bytes | None
+) -> None:
+    with Client(without_n3.path) as client:
+        certificate_renewal.renew_certificates(client)
+        key = client.cat(AUTHORITY_KEY)["data"]
+        plant(client, f"{tokens.FOLDER}/old", b"{}")
+        plant(client, path, data)
+        assert "will retry" not in ctl("delnode", "n3", "--yes").out
+        assert client.cat(AUTHORITY_KEY)["data"] != key and client.cat(SALT)["data"]
+    assert tokens.FOLDER not in without_n3.backend.tree
+
+
+def test_join_tokens_and_ssh_keys_go_although_other_keys_cannot_be_replaced(
+    ctl: Ctl, without_n3: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The node has also deleted its list of host keys, and claims to be renamed."""
+
+    def fails(*_: object, **__: object) -> None:
+        raise Failed("not now")
+
+    monkeypatch.setattr(certificate_renewal, "renew_certificates", fails)
+    monkeypatch.setattr(quorum_device, "renew_key", fails)
+    with Client(without_n3.path) as client:
+        plant(client, f"{tokens.FOLDER}/old", b"{}")
+        plant(client, RENAMING, b"n3 n1")
+        plant(client, AUTHORIZED_KEYS, b"ssh-rsa A root@n1\nssh-rsa B root@n3\n")
+        assert len(ctl("delnode", "n3", "--yes", "--json").json["warnings"]) == 4
+        assert client.cat(AUTHORIZED_KEYS)["data"] == b"ssh-rsa A root@n1\n"
+    assert tokens.FOLDER not in without_n3.backend.tree
+
+
+def test_ssh_keys_of_a_node_that_has_left_do_not_wait_for_the_arbiter(ctl: Ctl, node: ServedNode) -> None:
+    with Client(node.path) as client:
+        plant(client, DEVICE_CREDENTIALS, b"damaged")
+        plant(client, "nodes/gone/ssh_known_hosts", b"")
+        plant(client, AUTHORIZED_KEYS, b"ssh-rsa B root@gone\n")
+        assert (ctl("updatecerts").status, client.cat(AUTHORIZED_KEYS)["data"]) == (1, b"")
+
+
+@pytest.mark.parametrize("command", ["delnode", "leave"])
+def test_clients_and_the_signer_of_backups_are_named_beforehand(
+    ctl: Ctl, without_n3: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setattr(leave, "find_membership", lambda _: load_config(CONFIG.encode(), NodeSelector(id=1)))
+    place = ("--config", str(tmp_path / "corosync.conf"), "--state", str(tmp_path / "state"))
+    words, staying = (("n3",), "n1, n2") if command == "delnode" else (place, "n2, n3")
+    clients, signer = ctl(command, *words, "--dry-run", "--json").json["warnings"]
+    assert f"all clients of {staying}." in clients and "`clusterctl backup`" in signer
