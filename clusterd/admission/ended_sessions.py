@@ -12,12 +12,14 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from cfs.node_status.service import ValueChanged
 from cfs.node_status.values import MAX_VALUE
 from clusterd.admission.member_query import INVALID, StatusValues
 from clusterd.admission.sessions import MAX_AGE, start_of
+from transport.errors import QueueFull
 
 KEY = "clusterd/ended-sessions"
 """The status value with a node's list."""
@@ -66,11 +68,12 @@ class EndedSessions:
         if event.key != KEY or event.node == self._values.me:
             return
         if self._add(self._values.get_value(event.node, KEY) or b"{}"):
-            self._on_news()
+            with suppress(QueueFull):  # the other node has already sent its list to all
+                self._on_news()
 
     def _on_news(self) -> None:
-        self.publish()
         self._save(_encode(self._ended))
+        self.publish()
 
     def _add(self, data: bytes) -> bool:
         """Add a list. Return True if it contained anything new."""

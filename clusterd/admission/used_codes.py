@@ -20,7 +20,7 @@ from typing import Any
 from cfs.node_status.service import ValueChanged
 from clusterd.admission.member_query import INVALID, StatusValues
 from clusterd.handlers import running_version
-from transport.errors import Refused
+from transport.errors import QueueFull, Refused
 from transport.ids import NodeId
 
 KEY = "clusterd/used-codes"
@@ -82,7 +82,8 @@ class UsedCodes:
     def on_value_changed(self, event: ValueChanged) -> None:
         """Add the list of another node."""
         if event.key == KEY and event.node != self._values.me:
-            self._add(self._claims_of(event.node))
+            with contextlib.suppress(QueueFull):  # without this node's answer, the other one refuses the code
+                self._add(self._claims_of(event.node))
             self._news.set()
 
     def _answering_members(self) -> list[NodeId]:

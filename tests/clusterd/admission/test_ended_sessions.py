@@ -13,6 +13,7 @@ from cfs.node_status.values import MAX_VALUE
 from clusterd.admission.ended_sessions import KEY, MAX_LISTED, EndedSessions
 from clusterd.admission.member_query import StatusValues
 from clusterd.admission.sessions import MAX_AGE
+from transport.errors import QueueFull
 
 NOW = 1_800_000_000
 
@@ -30,6 +31,7 @@ class Cluster:
         self.disks: dict[int, bytes] = {}
         self.nodes: dict[int, EndedSessions] = {}
         self.sent = 0
+        self.full: set[int] = set()  # nodes without room for status values
         for number in (1, 2, 3):
             self.start(number)
 
@@ -37,6 +39,8 @@ class Cluster:
         self.values[me] = {}
 
         def publish(key: str, data: bytes) -> None:
+            if me in self.full:
+                raise QueueFull("no room")
             self.sent += 1
             self.values[me][key] = data
             for other, node in list(self.nodes.items()):
@@ -68,6 +72,16 @@ async def test_a_session_ends_on_all_nodes(cluster: Cluster):
     assert all(node.has_ended("anna", session(0)) for node in cluster.nodes.values())
     assert not cluster.nodes[2].has_ended("anna", session(0, 1)) and not cluster.nodes[2].has_ended("bob", session(0))
     assert cluster.sent == 3
+
+
+async def test_a_node_without_room_for_its_list_still_keeps_it(cluster: Cluster):
+    """Only its own logout reports the failure. An error while it handles another node's list would end the daemon."""
+    cluster.full.add(2)
+    cluster.nodes[1].end("anna", session(0))
+    with pytest.raises(QueueFull):
+        cluster.nodes[2].end("bob", session(0))
+    restarted = cluster.start(2)
+    assert restarted.has_ended("anna", session(0)) and restarted.has_ended("bob", session(0))
 
 
 async def test_a_restart_does_not_revive_a_session(cluster: Cluster):

@@ -6,6 +6,7 @@ import ast
 import asyncio
 import base64
 import json
+import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -13,9 +14,11 @@ from typing import Any
 
 import pytest
 
+from cfs.node_status.service import ValueChanged
 from cfs.node_status.values import MAX_VALUE
 from clusterd.admission import password, totp, used_codes
 from clusterd.admission.join_password import JOIN_TIME
+from clusterd.admission.member_query import StatusValues
 from clusterd.admission.password_check import NotAdmitted
 from clusterd.admission.rate_limit import FREE_FAILURES, MAX_WAIT
 from clusterd.admission.tokens import token_file, token_path
@@ -29,7 +32,7 @@ from clusterd.handlers import running_version
 from tests.clusterd.admission.test_admission import HP4, NOW, TICKET, TOKEN
 from tests.clusterd.admission.test_login import PASSWORD, LoginWorld
 from tests.harness.totp import code_of
-from transport.errors import Refused
+from transport.errors import QueueFull, Refused
 
 ROOT = Path(__file__).resolve().parents[3]
 FACTOR = Factor(base64.b32encode(b"12345678901234567890").decode())
@@ -278,3 +281,14 @@ async def test_a_new_factor_cannot_replace_the_present_one(world: LoginWorld):
     ticket, key = (await DOORS["web_login"](world, CODE))["ticket"], totp.new_factor().key
     with pytest.raises(Refused, match="already has a second factor"):
         await change(world, ticket, code_of(key, NOW), key)
+
+
+async def test_a_node_without_room_for_its_claims_survives_those_of_others() -> None:
+    def refuse(key: str, data: bytes) -> None:
+        raise QueueFull("no room")
+
+    saved: list[bytes] = []
+    log = logging.getLogger("test")
+    values = StatusValues(asyncio.get_running_loop(), 1, dict, refuse, lambda *_: b'{"anna":[7,"use"]}', log)
+    UsedCodes(values, lambda data, _: saved.append(data)).on_value_changed(ValueChanged(2, used_codes.KEY))
+    assert saved == [b'{"anna": [7, "use"]}']
