@@ -29,7 +29,7 @@ from transport.core import Log
 class Limits:
     """Limits for the local socket.
 
-    clients:       concurrent connections.
+    clients:       concurrent connections. For root, the daemon's user and the web service, only their own count.
     reserved:      the part of `clients` that is reserved for the web service and users who may change the cluster.
     per_uid:       concurrent connections per user, except for root and the daemon's user.
     in_flight:     concurrent requests per client.
@@ -153,7 +153,8 @@ class ControlServer:
         """Register a new client. Return the reason if the client is refused, or None if it is admitted."""
         peer, limits = connection.peer, self.limits_of(connection.peer)
         reader = not self.authority.is_preferred(peer)
-        if len(self._connections) >= limits.clients:
+        counted = self._by_uid[peer.uid] if self.authority.may_forward(peer) else len(self._connections)
+        if counted >= limits.clients:
             reason = f"this daemon already has {len(self._connections)} connections"
         elif reader and self._readers >= limits.clients - limits.reserved:
             reason = f"this daemon already has {self._readers} connections from users who may only read"

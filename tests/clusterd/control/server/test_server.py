@@ -10,11 +10,13 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from clusterd.client import Client, LimitExceeded, Missed, NoDaemon, OutcomeUnknown
 from clusterd.control import frames, sockets
+from clusterd.control.server.credentials import Authority, Peer
 from clusterd.control.server.server import Limits
 from clusterd.control.server.uploads import PIECE_BYTES
 from tests.clusterd.conftest import ServedNode
@@ -433,6 +435,17 @@ def test_clients_beyond_the_limit_are_refused_with_a_reason(serve: Callable[...,
     second.sock.close()
     wait_until(lambda: served.run_in_loop(lambda: len(served.server._connections)) == 0)
     assert Client(served.path).ping()
+
+
+@pytest.mark.parametrize("uid", [0, 995], ids=["root", "web service"])
+def test_the_group_cannot_take_the_connections_of_services(serve: Callable[..., ServedNode], uid: int):
+    server = serve(authority=Authority(uid=996, group=7, web=995), limits=Limits(2, reserved=1, per_uid=2)).server
+
+    def is_admitted(uid: int, gid: int) -> bool:
+        return server.admit(Mock(peer=Peer(1, uid, gid))) is None
+
+    assert [is_admitted(member, 7) for member in (1000, 1001, 1002)] == [True, True, False]
+    assert [is_admitted(uid, uid) for _ in range(3)] == [True, True, False]
 
 
 def test_close_disconnects_clients_and_removes_the_socket_file(serve: Callable[..., ServedNode]):
