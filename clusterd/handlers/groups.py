@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from clusterd.control.reserved_names import is_reserved_group
 from clusterd.control.responses.status import GroupChange as ChangeShape
 from clusterd.control.responses.status import GroupEvent
 from clusterd.handlers.context import HandlerContext
@@ -23,6 +24,8 @@ from transport.groups import MAX_LOCAL_MEMBERS, GroupChange, GroupMessage, Reaso
 Leave = Callable[[Reason], None]
 """Ends a process's membership, with LEAVE or PROCDOWN as the reason. May be called repeatedly, even inside `push`."""
 
+MAX_ORDINARY = MAX_LOCAL_MEMBERS - 256
+"""Local members beyond this number can join only reserved groups, so that services always find room."""
 EVENT_BYTES = 1 << 20
 """Size in bytes at which an event is complete. Larger batches are split into several events."""
 
@@ -107,6 +110,9 @@ class ProcessGroups:
         self._context.require_staying()
         if self._joining >= MAX_LOCAL_MEMBERS:  # a process that joins and leaves in a loop must not fill the queue
             raise QueueFull(f"{self._joining} joins from this node are already pending")
+        count = sum(len(one.inside) + len(one.direct) + len(one.joining) for one in self._groups.values())
+        if count >= MAX_ORDINARY and not is_reserved_group(group.decode(errors="replace")):
+            raise QueueFull(f"this node already has {count} group members, and the rest is reserved for services")
         self._node.groups.join(group, member.pid)
         self._groups.setdefault(group, _Group()).joining.append(member)
         self._joining += 1

@@ -16,7 +16,9 @@ from cfs.node_status.cluster_log import DEFAULT_COUNT, MAX_TEXT, ClusterLogEntry
 from cfs.node_status.log_filter import LogFilter
 from cfs.node_status.metrics import PREFIX
 from cfs.node_status.service import NODE_IP_KEY, STORE_STATE_KEY, EntryLogged, ValueChanged
+from cfs.node_status.values import MAX_BYTES, MAX_KEYS, MAX_VALUE, check_key
 from clusterd.control.log_kinds import LogKind, kind_of, tag_of
+from clusterd.control.reserved_names import is_reserved_value
 from clusterd.control.responses.status import (
     ClusterLog,
     Debug,
@@ -35,12 +37,14 @@ from clusterd.handlers.link_report import LinkReport
 from clusterd.handlers.record import clean
 from clusterd.handlers.special_files import SpecialFiles
 from clusterd.host import log
-from transport.errors import BadArgument
+from transport.errors import BadArgument, QueueFull
 from transport.ids import NodeId
 from transport.io.alarm import clock
 
 RESERVED = "clusterd/"
 """Prefix of the status values that only the daemon may set."""
+ORDINARY_KEYS, ORDINARY_BYTES = MAX_KEYS * 3 // 4, MAX_BYTES * 3 // 4
+"""Beyond these totals of a node, only reserved values can grow. Logouts and the guests' reports depend on them."""
 _WARNING, _INFO = 4, 6  # syslog priorities
 
 
@@ -93,9 +97,22 @@ class NodeValues:
         """Set a status value for this node. Empty data deletes it. Raises BadArgument, TooLarge, QueueFull."""
         if key.removeprefix(PREFIX).startswith(RESERVED):
             raise BadArgument(f"{key}: names that start with {RESERVED} are reserved for the daemon")
+        if data and not is_reserved_value(key):
+            self._require_room(key, len(data))
         self._driver.call_core(self._node.set_value, key, data)
         self.host_metrics.on_value_set(key)
         return {"key": key, "size": len(data)}
+
+    def _require_room(self, key: str, size: int) -> None:
+        """Raise QueueFull if an ordinary value of `size` bytes would take room that is kept for reserved ones."""
+        check_key(key)
+        values = self._node.node_status.values[self._node.me]
+        known = values.get(key)
+        growth = size + len(key.encode()) if known is None else size - len(known.data)
+        too_many = known is None and len(values) >= ORDINARY_KEYS
+        if size <= MAX_VALUE and (too_many or (growth > 0 and values.size + growth > ORDINARY_BYTES)):
+            text = f"a node may have at most {ORDINARY_KEYS} status values and {ORDINARY_BYTES} bytes in total"
+            raise QueueFull(f"status value {key}: {text}; delete some by setting them to an empty value")
 
     def value(self, key: str, node: str | None) -> StatusValue:
         """Return the newest value that a node has set for `key`. Raises NoSuchEntry.

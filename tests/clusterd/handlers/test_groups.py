@@ -107,11 +107,22 @@ async def test_the_number_of_pending_joins_is_limited() -> None:
     world = World(1, settled=False)
     world.memory.hosts[1].node.sync.done = False
     for _ in range(MAX_LOCAL_MEMBERS):
-        world.groups[1].join_group(G, 10, lambda event: None)(Reason.LEAVE)
+        world.groups[1].join_group(b"crmd", 10, lambda event: None)(Reason.LEAVE)
     with pytest.raises(QueueFull, match="4096 joins"):
-        world.groups[1].join_group(G, 10, lambda event: None)
+        world.groups[1].join_group(b"crmd", 10, lambda event: None)
     await world.run(2.0)
     assert changed_members(await world.join(1, 10), "joined") == [(1, 10, "join")]
+
+
+async def test_ordinary_groups_leave_room_for_those_of_services(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the group of `uidgid` could keep clusterd-guests or Pacemaker from starting."""
+    monkeypatch.setattr(processes, "MAX_ORDINARY", 2)
+    world = World(1)
+    await world.join(1, 10)
+    world.groups[1].join_directly(b"other", Direct(11))
+    with pytest.raises(QueueFull, match="the rest is reserved"):
+        world.groups[1].join_group(G, 12, lambda event: None)
+    world.groups[1].join_group(b"clusterd-guests", 12, lambda event: None)
 
 
 async def test_a_direct_member_receives_each_event_until_its_leave_is_ordered() -> None:

@@ -19,7 +19,7 @@ from clusterd.handlers.node_values import NodeValues
 from clusterd.host import log
 from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster, config_text
-from transport.errors import BadArgument
+from transport.errors import BadArgument, QueueFull
 from transport.events import ConfigurationChange
 
 
@@ -143,6 +143,20 @@ def test_version_counts_the_status_values_of_each_node(wired: World) -> None:
     assert nodes[1].special(".version")["kvstore"] == {"n2": {"kv/a": 1}}
     with pytest.raises(BadArgument):
         nodes[2].local.set_value("clusterd/store", b"x")
+
+
+@pytest.mark.parametrize(("size", "count"), [(32 << 10, 23), (1, 3072)])
+def test_ordinary_values_leave_room_for_those_of_services(wired: World, size: int, count: int) -> None:
+    """Otherwise the group could keep a logout from reaching the other nodes. It can still replace and delete values."""
+    memory, nodes = wired
+    values = nodes[2].node.node_status.values[2]
+    for number in range(count - len(values) * (size == 1)):
+        values.set(f"k{number}", bytes(size), memory.now)
+    with pytest.raises(QueueFull, match="delete some"):
+        nodes[2].local.set_value("more", bytes(size))
+    nodes[2].local.set_value("kv/more", bytes(size))
+    nodes[2].local.set_value("k0", b"x" * size)
+    nodes[2].local.set_value("k0", b"")
 
 
 def test_a_status_value_is_read_by_node_name(wired: World) -> None:
