@@ -121,7 +121,10 @@ class CfgSession(CorosyncSession):
         if configuration is None or number not in configuration.members:
             return response(8, CsError.NOT_EXIST)
         reason = message[26 : 26 + min(length, 256)].partition(b"\0")[0].decode(errors="replace")
-        return response(8, self._service.stop(number, f"{self.client.name}: {reason}"))
+        error = self._service.stop(number, f"{self.client.name}: {reason}")
+        if error is CsError.OK:
+            self._service.programs.record_change(self.client, f"stopped node {number}")
+        return response(8, error)
 
     def _try_shutdown(self, message: bytes) -> bytes | Coroutine[Any, Any, bytes]:
         """u32 flags @16."""

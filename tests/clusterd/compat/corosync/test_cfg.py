@@ -109,6 +109,7 @@ def test_a_member_is_killed_with_a_reason(node: CompatNode):
     node.connect("cfg").expect(KILL, request)
     expected = [StopRequested(2, 1, "program: no answer?")]
     assert stops(node, 2) == stops(node, 3) == expected
+    assert node.logged == ["stopped node 2, with program"]
 
 
 def test_an_absent_node_cannot_be_killed(node: CompatNode):
