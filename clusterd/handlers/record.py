@@ -79,7 +79,7 @@ class Record:
         self._clock = clock
         self._later = later
         self._allowances = {topic: Allowance(*limits) for topic, limits in _ALLOWANCES.items()}
-        self._lines = Allowance(500, 0.1)  # below the limit at which journald would drop any line of the daemon
+        self._lines = Allowance(500, 0.1)  # so that a flood does not fill the journal
         self._reads = Allowance(1, SUMMARY_INTERVAL)  # a page may read the same file again and again
         self._left_out: Counter[tuple[str, Topic]] = Counter()
         self.failed_logins = FailedLogins(log, clock, later, partial(self._write_summary, "-"))

@@ -110,6 +110,12 @@ def test_unit_never_passes_lab():
     assert "--lab" not in UNIT.read_text()
 
 
+def test_journald_drops_no_line_of_the_record():
+    """With its default limit, a flood of changes would hide the next one. systemd 252 ignores a limit of 0."""
+    service = settings(UNIT)["Service"]
+    assert service["LogRateLimitIntervalSec"] == "1s" and int(service["LogRateLimitBurst"]) >= 1_000_000
+
+
 def test_systemd_restarts_without_limit():
     """systemd restarts clusterd any number of times, for example while the disk is full, but not after a configuration
     error."""
