@@ -39,11 +39,14 @@ class ProblemSource(NamedTuple):
     files: takes the status and the text of `.vmlist`, and returns the paths of at most 100 files that `find` needs.
     find:  takes the status, the nodes' values, and the texts of `.vmlist` and of those files that exist, by path.
     Neither is called unless some node has the value.
+
+    checks: the reference of more rows for CHECKS in cli/doctor/run.py. `status` does not import them.
     """
 
     key: str
     files: Callable[[Status, str], list[str]]
     find: Callable[[Status, list[StatusValue], dict[str, str]], list[Problem]]
+    checks: str
 
 
 def entry_points(group: str) -> dict[str, str]:

@@ -17,7 +17,9 @@ from __future__ import annotations
 import datetime as dt
 import ipaddress
 import uuid
+import warnings
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 
 from cryptography import x509
@@ -49,7 +51,7 @@ class CertificatePair:
 def create_authority(cluster: str, now: dt.datetime) -> CertificatePair:
     """Create an authority with a new identity. Clients that trust only the new authority reject everything signed by
     the previous one."""
-    name = _name(f"{cluster} cluster CA", str(uuid.uuid4()))
+    name = _name(_authority_name(cluster), str(uuid.uuid4()))
     return _authority(name, ec.generate_private_key(ec.SECP256R1()), now)
 
 
@@ -110,6 +112,19 @@ def is_signed_by(certificate: bytes, authority: bytes) -> bool:
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
+
+
+def is_authority_of(certificate: bytes, authority: bytes, cluster: str) -> bool:
+    """Return True for a cluster's present authority, or one that was created for its name. Both are in PEM format."""
+    with suppress(ValueError), warnings.catch_warnings(action="ignore"):  # old public authorities break some rules
+        subject = x509.load_pem_x509_certificate(certificate).subject
+        names = [one.value for one in subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+        return names == [_authority_name(cluster)] or subject == x509.load_pem_x509_certificate(authority).subject
+    return False
+
+
+def _authority_name(cluster: str) -> str:
+    return f"{cluster} cluster CA"[:64]
 
 
 def days_left(certificate: bytes, now: dt.datetime) -> float:

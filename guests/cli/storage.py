@@ -114,14 +114,14 @@ def allow_configured(read: Callable[[], tuple[str, str]], report: Report, warn: 
             listed.append(place)
             sentences.append(f"allowed {place} for guests on this host (storage {storage.name})")
         with suppress(ClientError):
-            for link in call_within(_TIMEOUT, partial(_find_links, place), "") if storage.kind == "dir" else ():
+            for link in call_within(_TIMEOUT, partial(find_links, place), "") if storage.kind == "dir" else ():
                 warn(f"guests cannot use {link}, because it is a symbolic link: replace it with a bind mount")
     allowed.write_allowed(places.ALLOWED, listed)
     for sentence in sentences:
         report(sentence)
 
 
-def _find_links(place: str) -> list[Path]:
+def find_links(place: str) -> list[Path]:
     """Return the first directories of a storage that are links. Version 0.3 has followed them."""
     with suppress(OSError):
         folders = [Path(place, name) for name in ("images", "template", "template/iso")]

@@ -109,4 +109,4 @@ def _started(status: Status) -> int:
     return round(status["time"] - status["node"]["uptime_s"])
 
 
-SOURCE = ProblemSource(KEY, list_files, find_problems)
+SOURCE = ProblemSource(KEY, list_files, find_problems, "guests.cli.doctor:CHECKS")

@@ -1,17 +1,25 @@
-"""Checks that every node has a valid certificate."""
+"""Checks that every node has a valid certificate, and that this host does not trust their authority for all names."""
 
 from __future__ import annotations
 
+import re
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.cli.output import printable
 from clusterd.control.hints import after_quorum
 
 if TYPE_CHECKING:
     from clusterd.client import Client
 
 _RENEW = "clusterctl updatecerts"
+_STORES = (  # the bundle, the directory of added certificates, and the command that rebuilds the bundle
+    ("/etc/ssl/certs/ca-certificates.crt", "/usr/local/share/ca-certificates", "update-ca-certificates --fresh"),
+    ("/etc/pki/tls/certs/ca-bundle.crt", "/etc/pki/ca-trust/source/anchors", "update-ca-trust"),
+)
 
 
 def certificates(facts: NodeFacts) -> Finding:
@@ -28,6 +36,32 @@ def certificates(facts: NodeFacts) -> Finding:
         return skipped("only root may read the certificates")
     except ClientError as error:
         return skipped(error.message)
+
+
+def trust_store(facts: NodeFacts) -> Finding | None:
+    """Look for the cluster's authority in the system's store. An earlier one counts too: a removed node has its key."""
+    from clusterd.handlers.certificate_paths import AUTHORITY
+
+    found = facts.query("files", [AUTHORITY]) if facts.status is not None and facts.is_host else None
+    if not found or not found["files"] or facts.status is None:
+        return None
+    own = found["files"][0]["data"], facts.status["cluster"]["name"]
+    for bundle, folder, rebuild in _STORES:
+        if _has_authority(Path(bundle), *own):
+            added = [str(path) for path in sorted(Path(folder).rglob("*")) if _has_authority(path, *own)]
+            text = "this host trusts the cluster's authority, so the cluster's administrators can pose as any server"
+            advice = f"Remove it from {', '.join(added) or folder}, and run `{rebuild}`. Give programs --cacert instead"
+            return warning(text, printable(advice))
+    return None
+
+
+def _has_authority(path: Path, authority: bytes, cluster: str) -> bool:
+    from clusterd.setup.certificates import is_authority_of
+
+    with suppress(OSError):
+        blocks = re.findall(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", path.read_bytes())
+        return any(is_authority_of(block, authority, cluster) for block in blocks)
+    return False
 
 
 def _check(client: Client) -> Finding:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.cli.context import CommandContext, is_missing
 from clusterd.cli.hints import hint_for
 from clusterd.client.errors import ClientError, NoDaemon
+from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
 from clusterd.host.extensions import full_status
 
@@ -146,6 +147,11 @@ class NodeFacts:
                 rights.enter_context(owner.rights_of_owner(Path(self._context.socket()).absolute().parent))
             rights.enter_context(owner.rights_of_owner(directory))
             yield
+
+    @property
+    def is_host(self) -> bool:
+        """True if the checked daemon is the host's own."""
+        return not self.lab and self.options.socket == DEFAULT_SOCKET
 
     @cached_property
     def file_text(self) -> str | None:

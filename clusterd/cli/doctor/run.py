@@ -19,10 +19,12 @@ from clusterd.cli.doctor import (
     password,
     services,
     ssh,
+    update,
 )
 from clusterd.cli.doctor.finding import Finding, problem, reported
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.hints import adapt_commands
+from clusterd.host import extensions
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -36,14 +38,17 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("daemon", daemon.running),
     ("quorum", daemon.quorum),
     ("versions", daemon.versions),
+    ("old nodes", update.old_nodes),
     ("files", services.mount),
     ("web service", services.web),
     ("configuration", configuration.file),
     ("in force", configuration.active),
     ("keys", configuration.keys),
     ("certificates", certificates.certificates),
+    ("trust store", certificates.trust_store),
     ("password", password.join_password),
     ("group", group.rights),
+    ("uidgid", update.corosync_users),
     ("root keys", ssh.root_keys),
     ("host name", configuration.host_name),
     ("addresses", configuration.addresses),
@@ -53,6 +58,7 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("links", network.shared_interfaces),
     ("clocks", network.clocks),
     ("arbiter", arbiter.arbiter),
+    ("heuristics", update.heuristics),
     ("scheduling", daemon.realtime),
     ("memory", daemon.memory),
     ("store", disk.store),
@@ -60,9 +66,10 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("disk space", disk.space),
     ("programs", services.programs),
     ("backup", services.backup),
+    ("old backups", update.old_backups),
     ("set aside", disk.quarantine),
 )
-"""The checks in output order, each with its name in `--json`."""
+"""The checks in output order, each with its name in `--json`. Those of other packages follow."""
 
 CHECK_TIMEOUT = 15.0
 """Maximum duration of a check, in seconds."""
@@ -101,7 +108,9 @@ def _to_row(name: str, found: Finding) -> dict[str, object]:
 
 def _find(facts: NodeFacts) -> Iterator[tuple[str, Finding]]:
     """Yield the findings of all checks, each with the problems that the daemon reports about the same subject."""
-    reports: dict[str, list[Problem]] = {name: [] for name, _ in CHECKS}
+    sources = extensions.load_all("problems").values()
+    checks = [*CHECKS, *(row for source in sources for row in extensions.load(source.checks))]
+    reports: dict[str, list[Problem]] = {name: [] for name, _ in checks}
     me = None
     if facts.status is not None:
         me = facts.status["node"]["id"]
@@ -110,7 +119,7 @@ def _find(facts: NodeFacts) -> Iterator[tuple[str, Finding]]:
             # The other findings explain such a problem.
             shown: Problem = {**one, "fix": None} if one["fix"] == this_command else one
             reports.setdefault(one["check"], []).append(shown)
-    for name, check in CHECKS:
+    for name, check in checks:
         found, known = _run_check(check, facts), reports.pop(name)
         is_new = not any(one["node"] in (None, me) for one in known)
         if found is not None and (not known or (found.state in ("warning", "problem") and is_new)):

@@ -8,7 +8,6 @@ from pathlib import Path
 from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
-from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import daily_backup, proxmox, sockets
 
 _ONLY_HOST = "only checked for the host's own daemon"
@@ -109,7 +108,7 @@ def _reason_to_skip(facts: NodeFacts) -> str:
     """Return "" if the checked daemon is the host's own."""
     if facts.status is None:
         return "no daemon"
-    return _ONLY_HOST if facts.lab or facts.options.socket != DEFAULT_SOCKET else ""
+    return "" if facts.is_host else _ONLY_HOST
 
 
 def _web_service_user(pid: int) -> int | None:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from clusterd.cli.doctor.finding import Finding, ok, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.control.codes import DEFAULT_SOCKET
 
 
 def root_keys(facts: NodeFacts) -> Finding:
     """Look for the links into the tree that `updatecerts --ssh` of version 0.3 has created."""
     from clusterd.setup import ssh_host
 
-    if facts.lab or facts.options.socket != DEFAULT_SOCKET:
+    if not facts.is_host:
         return skipped("only checked for the host's own daemon")
     try:
         links = ssh_host.find_old_links()

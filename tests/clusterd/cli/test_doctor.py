@@ -58,7 +58,8 @@ def test_every_check_reports_on_an_empty_host(
     monkeypatch.setattr("clusterd.__main__.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
-    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS if name != "group"]
+    only_if_found = "old nodes", "trust store", "group", "uidgid", "heuristics", "old backups"
+    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS if name not in only_if_found]
     assert all(
         set(row) == {"name", "state", "message", "advice", "code", "since", "skipped"} for row in run.json["checks"]
     )
@@ -74,6 +75,7 @@ def test_hanging_disk_does_not_block_other_checks(ctl: Ctl, monkeypatch: pytest.
     """The other checks still finish."""
     over = threading.Event()
     monkeypatch.setattr(run, "CHECK_TIMEOUT", 0.05)
+    monkeypatch.setattr("clusterd.host.extensions.load_all", lambda _: {})
     monkeypatch.setattr(run, "CHECKS", (("hung", lambda _: over.wait()), ("quorum", daemon.quorum)))
     found = ctl("doctor", "--json")
     over.set()

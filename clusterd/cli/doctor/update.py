@@ -1,0 +1,80 @@
+"""Reports what an update from version 0.3 means for this host. A check returns None unless it applies.
+
+A finding with the state `ok` needs no action. The release notes list all rights that were taken away.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from clusterd.cli.doctor.finding import Finding, warning
+from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.cli.output import printable
+from clusterd.host import daily_backup
+
+_OLD = "0.3."
+
+
+def old_nodes(facts: NodeFacts) -> Finding | None:
+    """Name the nodes that still grant the old rights, once this node has been updated."""
+    from clusterd.handlers.clock_report import read_reports
+
+    if facts.status is None or facts.status["node"]["version"].startswith(_OLD):
+        return None
+    names = []
+    for node in facts.status["nodes"]:
+        report = read_reports(
+            (line["time"], line["text"]) for line in (facts.clock_reports or {}).get(node["name"], [])
+        )
+        if node["online"] and node["id"] != facts.status["node"]["id"] and report and report.version.startswith(_OLD):
+            names.append(node["name"])
+    if not names:
+        return None
+    text = (
+        f"version 0.3 runs on {printable(', '.join(names))}. There, the group of uidgid can still change the whole "
+        "cluster, sessions survive delnode, and backups contain keys"
+    )
+    return warning(text, "Update clusterd there. To see what is left to do: clusterctl update status")
+
+
+def corosync_users(facts: NodeFacts) -> Finding | None:
+    """Describe the rights of those whom only corosync.conf admits to corosync's services."""
+    from clusterd.config.parser import Problems, parse
+    from clusterd.setup.processes import replaced_units
+
+    sections = parse((facts.active_text or "").encode(), Problems()).named("uidgid")
+    admitted = [f"{key.name} {key.value}" for section in sections for key in section.keys]
+    if not admitted or not facts.is_host or not replaced_units.is_wanted():
+        return None
+    text = (
+        f"uidgid in corosync.conf no longer lets programs for corosync with {printable(' or '.join(admitted))} set "
+        "keys, change votes, stop nodes or join Pacemaker's groups"
+    )
+    return Finding("ok", text, "If they need that, copy the section to a file in /etc/corosync/uidgid.d on each host")
+
+
+def heuristics(facts: NodeFacts) -> Finding | None:
+    """Name a possible cause of heuristics that fail on this node. The daemon reports the failure itself."""
+    if facts.status is None:
+        return None
+    failed = ("heuristics_failed", facts.status["node"]["id"])
+    if all((one.get("code"), one["node"]) != failed for one in facts.status.get("problems", [])):
+        return None
+    text = "unlike in version 0.3, they run neither as root nor with the daemon's capabilities, such as CAP_NET_ADMIN"
+    return Finding("ok", text, "If one needs these, let a service of root's do the test, and check its result instead")
+
+
+def old_backups(facts: NodeFacts) -> Finding | None:
+    """Count the daily backups from before the update."""
+    count = 0
+    with suppress(OSError):  # there was no update, or this user cannot see them
+        if facts.is_host:
+            updated = daily_backup.UPDATED.stat().st_mtime
+            count = sum(path.stat().st_mtime < updated for path in daily_backup.FOLDER.glob("*.age"))
+    if not count:
+        return None
+    text = (
+        f"version 0.3 has made {count} of the backups in {daily_backup.FOLDER}. Such backups contain the keys of the "
+        "certificate authority and for the arbiter, and a script needs --unverified to restore them"
+    )
+    return Finding("ok", text, "Once you have enough newer ones, delete them and their copies")
