@@ -125,4 +125,4 @@ def test_stopped_service_disconnects_its_programs(host: NamespaceHost) -> None:
     host.run("test", "!", "-e", str(flag))
     second = host.run("clusterd-compat", "pve2", check=False)
     assert second.returncode == 2
-    assert "another process already accepts programs for pve2; stop pmxcfs" in second.stdout + second.stderr
+    assert re.search(r"already accepts programs for pve2 \(pid \d+\); stop pmxcfs", second.stdout + second.stderr)
