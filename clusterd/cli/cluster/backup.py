@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 import sys
 import time
 from dataclasses import replace
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 KEYS = os.path.join(os.path.dirname(CONFIG_FILE), "backup-keys")
 """The public keys for which backups are encrypted by default, one per line."""
-
+_MAX_KEYS = 1 << 20  # bytes
 
 _INSTEAD = "clusterctl backup BACKUP --passphrase-file"
 _UNSIGNED = "not signed, because the certificate authority is missing or must be replaced; run `clusterctl updatecerts`"
@@ -94,7 +95,7 @@ def _public_keys(context: CommandContext) -> list[Any]:
     """Return the public keys to encrypt for, or an empty list to use a passphrase."""
     from clusterd.setup.backup.encryption import read_public_keys
 
-    keys = read_public_keys(context["key"], "--key") if context["key"] else []
+    keys = read_public_keys(context["key"], "--key", "value") if context["key"] else []
     file = context["keys"]
     if context["passphrase-file"]:
         if keys or file:
@@ -104,10 +105,27 @@ def _public_keys(context: CommandContext) -> list[Any]:
         file = KEYS
     if file is not None:
         try:
-            keys += read_public_keys(Path(file).read_text().splitlines(), file)
+            keys += read_public_keys(_read_keys(file).splitlines(), file)
         except UnicodeDecodeError:
             raise UsageError(f"{file}: not a text file") from None
     return keys
+
+
+def _read_keys(file: str) -> str:
+    """Read a file of keys. The daemon's user can make KEYS a link to a device, which must not even be opened."""
+    if file != KEYS:
+        return Path(file).read_text()
+    descriptor = os.open(file, os.O_PATH | os.O_CLOEXEC)
+    try:
+        found = os.fstat(descriptor)
+        if not stat.S_ISREG(found.st_mode) or found.st_size > _MAX_KEYS:
+            raise UsageError(f"{file}: not a regular file of at most 1 MiB", f"check it with ls -l {file}")
+        with Path(f"/proc/self/fd/{descriptor}").open() as opened:
+            return opened.read(found.st_size)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, file) from None
+    finally:
+        os.close(descriptor)
 
 
 def _passphrase(context: CommandContext) -> str:

@@ -18,25 +18,24 @@ _SPEED_TESTS = 10
 interruption by another process spoils its estimate."""
 
 
-def read_public_keys(texts: Sequence[str], source: str) -> list[Any]:
+def read_public_keys(texts: Sequence[str], source: str, unit: str = "line") -> list[Any]:
     """Return the public keys in these lines. Empty lines and comments after `#` at their start are ignored.
 
-    source: where they come from, for error messages.
+    source, unit: where they come from, and what one of them is called, for error messages.
     Raises UsageError for an invalid key, or if there is none.
     """
     import pyrage
 
     keys: list[Any] = []
-    for text in map(str.strip, texts):
+    for number, text in enumerate(map(str.strip, texts), 1):
         if not text or text.startswith("#"):
             continue
         kind = pyrage.ssh if text.startswith("ssh-") else pyrage.x25519
         try:
             keys.append(kind.Recipient.from_str(text))
-        except pyrage.RecipientError:
-            shown = f"{text[:20]}..." if len(text) > 20 else text
+        except pyrage.RecipientError:  # the text is not shown: the file may be a link to a secret
             hint = "a public key starts with age1, ssh-ed25519 or ssh-rsa"
-            raise UsageError(f"{source}: {shown} is not a public key", hint) from None
+            raise UsageError(f"{source}: {unit} {number} is not a public key", hint) from None
     if not keys:
         raise UsageError(f"{source}: there is no public key", "create a key pair with age-keygen or ssh-keygen")
     return keys

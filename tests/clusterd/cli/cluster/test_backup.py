@@ -54,6 +54,17 @@ def test_the_directory_keeps_the_last_backups(present: Ctl, tmp_path: Path, monk
     assert names == ["lab-20010909T014642Z.age", "lab-20010909T014643Z.age", "other-20200101T000000Z.age"]
 
 
+@pytest.mark.parametrize(
+    ("target", "error"), [("shadow", "line 2 is not a public key"), ("/dev/null", "not a regular file")]
+)
+def test_linked_keys_reveal_nothing(present: Ctl, tmp_path: Path, target: str, error: str) -> None:
+    """The daemon's user can replace the file of keys with a link to a file or device of root's."""
+    (tmp_path / "shadow").write_text("\nhunter2\n")
+    (tmp_path / "backup-keys").symlink_to(target)
+    run = present("backup", str(tmp_path / "backup"))
+    assert run.status == 2 and error in run.err and "hunter2" not in run.err
+
+
 def test_backups_of_other_clusters_stay(present: Ctl, node: ServedNode, tmp_path: Path) -> None:
     """One cluster's name may be the start of another's, and a name may have characters of a pattern."""
     node.backend.cluster_name = "lab[1]"
