@@ -358,6 +358,9 @@ def _wait_for_votes(client: Client) -> None:
             device = status.get("qdevice")
             reason = f": {device['reason']}" if device and device["reason"] else ""
             text = f"after {VOTE_TIMEOUT:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"
+            if status["store"]["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):
+                text += "; removed nodes still count as holders of the files"
+                raise Failed(text, "run `clusterctl recover`, then this command again")
             raise Failed(text, "see the log of clusterd-qnetd on the arbiter's host")
         time.sleep(0.1)
 

@@ -94,6 +94,20 @@ def test_a_failed_step_restores_the_configuration(
     assert PATH in arbiter.backend.tree
 
 
+def test_removed_holders_explain_a_missing_vote(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After `expected 1` and `delnode`, the nodes may have only half of the data, and a new arbiter has no record."""
+    real = Client.status
+
+    def narrow(client: Client) -> object:
+        status = real(client)
+        return {**status, "store": {**status["store"], "kind": "narrow"}}
+
+    monkeypatch.setattr(Client, "status", narrow)
+    monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
+    run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
+    assert run.status == 1 and "removed nodes still count" in run.err and "clusterctl recover" in run.err
+
+
 @pytest.mark.parametrize("host", ["10.0.0.9", "10.0.0.8"])
 def test_a_simultaneous_setup_is_not_undone(
     ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch, host: str
