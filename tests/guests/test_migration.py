@@ -192,7 +192,8 @@ def test_an_edit_during_a_migration_keeps_the_guest_on_its_node(site: Site) -> N
 def test_a_shared_storage_that_is_not_marked_as_such_is_not_emptied(site: Site) -> None:
     """The target would rename the running guest's disk, and the source would remove the new one."""
     vmid = site.start_guest()
-    site.images(vmid, 2).parent.mkdir(parents=True, exist_ok=True)
-    site.images(vmid, 2).symlink_to(site.images(vmid, 1))
+    disk = f"vm-{vmid}-disk-0.raw"
+    site.images(vmid, 2).mkdir(parents=True, exist_ok=True)
+    (site.images(vmid, 2) / disk).hardlink_to(site.images(vmid, 1) / disk)
     assert "add `shared 1` to local" in site.attempt("migrate", vmid, "n2", "--online").fails(2)
-    assert site.volumes(vmid, 1) == [f"vm-{vmid}-disk-0.raw"]
+    assert site.volumes(vmid, 1) == [disk]
