@@ -67,11 +67,12 @@ def _isolate(kept: set[int]) -> None:
         with suppress(OSError):  # that of the listing
             os.close(number)
     resource.setrlimit(resource.RLIMIT_FSIZE, (LIMIT, LIMIT))
+    kernel.forbid_tracing()  # imports ctypes, which `nobody` may be unable to read
     if os.geteuid() == 0:
         os.setgroups([])
         os.setgid(NOBODY)
         os.setuid(NOBODY)
-    kernel.forbid_tracing()
+        kernel.forbid_tracing()  # a change of the user resets it
 
 
 def _copy(files: Mapping[int, int]) -> None:
