@@ -18,7 +18,7 @@ async def wait_until_revoked(path: str, credential: str, permission: str, patien
 
     path:       the daemon's socket.
     permission: "read" or "write".
-    patience:   return False after this many seconds without an answer, which a restart needs. None waits for ever.
+    patience:   return False after this many seconds without an answer; long enough for a restart. None waits forever.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(patience) as limit:

@@ -74,7 +74,7 @@ def old_backups(facts: NodeFacts) -> Finding | None:
     if not count:
         return None
     text = (
-        f"version 0.3 has made {count} of the backups in {daily_backup.FOLDER}. Such backups contain the keys of the "
-        "certificate authority and for the arbiter, and a script needs --unverified to restore them"
+        f"version 0.3 made {count} of the backups in {daily_backup.FOLDER}. Such backups contain the key of the "
+        "certificate authority and the key for the arbiter, and a script needs --unverified to restore them"
     )
     return Finding("ok", text, "Once you have enough newer ones, delete them and their copies")
