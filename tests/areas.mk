@@ -23,7 +23,7 @@ quorum.code := quorum
 quorum.minutes := 1
 
 store.tests := tests/cfs tests/live/store
-store.code := cfs clusterd/setup/backup
+store.code := cfs clusterd/admin/backup
 store.minutes := 7
 
 daemon.tests := tests/clusterd
@@ -58,7 +58,7 @@ network.code := transport/io transport/link transport/probe clusterd/netcheck cl
 network.minutes := 2
 
 joining.tests := tests/live/joining
-joining.code := clusterd/setup clusterd/admission clusterd/pvecm clusterd/cli/cluster
+joining.code := clusterd/admin clusterd/admission clusterd/pvecm clusterd/cli/cluster
 joining.minutes := 10
 
 device.tests := tests/quorum/device
@@ -82,7 +82,7 @@ web.code := clusterd/web clusterd/terminal clusterd/cli/web
 web.minutes := 5
 
 install.tests := tests/live/install
-install.code := systemd requirements clusterd/setup/processes clusterd/state cfs/io
+install.code := systemd requirements clusterd/admin/processes clusterd/state cfs/io
 install.minutes := 4
 
 compat.tests := tests/live/compat
@@ -90,7 +90,7 @@ compat.code := clusterd/compat
 compat.minutes := 3
 
 importing.tests := tests/live/importing
-importing.code := clusterd/setup/migration
+importing.code := clusterd/admin/importing
 importing.minutes := 16
 
 pacemaker.tests := tests/live/pacemaker

@@ -95,10 +95,10 @@ class CommandGroup(NamedTuple):
 
 
 def setup_rule(rule: str) -> Callable[[str], Any]:
-    """Return a converter that calls a function in clusterd/setup/names.py, which is imported on first use."""
+    """Return a converter that calls a function in clusterd/admin/names.py, which is imported on first use."""
 
     def convert(text: str) -> Any:
-        from clusterd.setup import names
+        from clusterd.admin import names
 
         return getattr(names, rule)(text)
 

@@ -97,8 +97,8 @@ class CommandContext:
 
         If the web service runs this command for a user, the client has only that user's permissions.
         """
+        from clusterd.admin.audit import find_origin
         from clusterd.client import Client
-        from clusterd.setup.audit import find_origin
 
         credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
         return Client(self.socket(), name="clusterctl", credential=credential, origin=find_origin())

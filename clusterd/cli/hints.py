@@ -47,7 +47,7 @@ def _without_daemon(context: CommandContext, error: NoDaemon, reason: str) -> st
     if error.reason == "silent":
         return f"{hint}; if it stays that way, run `clusterctl stop && clusterctl start`{as_root}"
     if reason == "not_started" and is_missing(CONFIG_FILE):
-        from clusterd.setup.migration import programs
+        from clusterd.admin.importing import programs
 
         hint = f"this host is not in a cluster: run `clusterctl create NAME` or `clusterctl add ADDR`{as_root}"
         if programs.is_running(programs.COROSYNC):
@@ -115,7 +115,7 @@ def _in_lab(context: CommandContext, found: re.Match[str]) -> str:
 
 def _read_log(context: CommandContext, found: re.Match[str]) -> str:
     """Return the command that reads the daemon's log, which is a file in a lab and without systemd."""
-    from clusterd.setup.processes import detached, service
+    from clusterd.admin.processes import detached, service
     from clusterd.state.node_paths import node_paths
 
     read = f"grep {found['word']}" if found["word"] else "tail"

@@ -36,6 +36,7 @@ from cfs.log.disk_requests import (
 )
 from cfs.node_status.service import EntryLogged, ValueChanged
 from clusterd import __version__, build
+from clusterd.admin.undo.unfinished_join import UnfinishedJoin
 from clusterd.admission import guesses, known_addresses, web_users
 from clusterd.admission.admission import Admission
 from clusterd.admission.arbiter_check import ArbiterCheck
@@ -85,7 +86,6 @@ from clusterd.reconfig import key_files, removed_nodes
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, LoadedConfig, SelfRemoved
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import AddressesChanged, TrialEnded, TrialStarted
-from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from clusterd.state import cluster_log_file
 from clusterd.state import files as statefiles
 from clusterd.state.cluster_log_file import ClusterLogFile

@@ -17,6 +17,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
+from clusterd.admin.processes.program import module_command, module_environment
+from clusterd.admin.undo.unfinished_join import UnfinishedJoin
 from clusterd.admission.admission import CHECK_INTERVAL, Admission
 from clusterd.admission.device_votes import DeviceVotes
 from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, from_wire
@@ -29,8 +31,6 @@ from clusterd.handlers.problems import backup_problem, certificate_problem, disk
 from clusterd.host import daily_backup, kernel
 from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
-from clusterd.setup.processes.program import module_command, module_environment
-from clusterd.setup.undo.unfinished_join import UnfinishedJoin
 from transport.core import Log
 from transport.errors import ClusterError
 from transport.io.failures import log_failure

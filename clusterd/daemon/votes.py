@@ -14,7 +14,7 @@ async def change_votes(socket: str, node: int, votes: int) -> None:
 
     def run() -> None:
         from clusterd import client  # few daemons ever need these
-        from clusterd.setup import config_edit
+        from clusterd.admin import config_edit
 
         try:
             with client.Client(socket, name="votequorum") as own:

@@ -5,7 +5,7 @@ clusterd.commands   a CommandGroup (cli/command.py)       the first word of its 
 clusterd.programs   a function that returns a man page    a program beside clusterctl, which `install` links
 clusterd.services   a module that takes --socket, --lab   a word for `lab up --with`
 clusterd.problems   a ProblemSource
-clusterd.storages   a function that allows the storages of the tree on this host (setup/storages.py)
+clusterd.storages   a function that allows the storages of the tree on this host (admin/storages.py)
 clusterd.pages      a Section (web/sections.py)
 clusterd.metrics    a coroutine function that takes a client and returns metrics (web/metrics/exposition.py)
 

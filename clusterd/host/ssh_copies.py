@@ -1,6 +1,6 @@
 """Keeps root's copies of the SSH keys in the tree.
 
-Lesser users can change the tree, so only root adds a key to a copy (clusterd/setup/ssh_host.py). The tree can take a
+Lesser users can change the tree, so only root adds a key to a copy (clusterd/admin/ssh_host.py). The tree can take a
 key away, because a removed node must lose its access to all hosts.
 """
 

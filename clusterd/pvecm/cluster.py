@@ -38,8 +38,8 @@ def delnode(node: str) -> int:
     Refuses to remove or kill an online node, because its vote may be needed for quorum. Guests do not prevent the
     removal: their host may continue to run them outside the cluster.
     """
+    from clusterd.admin import authority_clients, exposure, leave
     from clusterd.cli.cluster.leave import describe_review
-    from clusterd.setup import authority_clients, exposure, leave
 
     notes: list[str] = []
 

@@ -9,7 +9,7 @@ from clusterd.pvecm.status import NO_DAEMON, connect
 
 def expected(expected: int) -> int:
     """Set the expected votes. Like Proxmox VE, print nothing on success."""
-    from clusterd.setup.expected_votes import set_expected
+    from clusterd.admin.expected_votes import set_expected
 
     try:
         with connect() as client:

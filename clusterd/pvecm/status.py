@@ -6,6 +6,7 @@ import os
 import time
 from typing import TYPE_CHECKING
 
+from clusterd.admin.audit import find_origin
 from clusterd.cli.output import write, write_stderr
 from clusterd.cli.specs.pvecm_command import Failure
 from clusterd.client import Client, NoDaemon
@@ -13,7 +14,6 @@ from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.owner import rights_of_owner
 from clusterd.pvecm import render
-from clusterd.setup.audit import find_origin
 
 if TYPE_CHECKING:
     from clusterd.config.parser import Section

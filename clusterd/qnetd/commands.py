@@ -14,12 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from clusterd.admin.names import duration
 from clusterd.admission import tokens
 from clusterd.client.errors import ClientError, Failed, UsageError
 from clusterd.host.interfaces import list_addresses
 from clusterd.qnetd import status_text
 from clusterd.qnetd.local_client import ask
-from clusterd.setup.names import duration
 from quorum.device.types import DEFAULT_PORT
 
 

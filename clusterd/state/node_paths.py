@@ -64,7 +64,7 @@ class NodePaths:
 
         The default directories may contain root's files, for example a key copied by an administrator.
         The daemon's user becomes the owner of these files, but not of those next to the socket (see
-        clusterd/setup/processes/detached.py).
+        clusterd/admin/processes/detached.py).
         """
         runtime = Path(self.socket).parent
         for directory, mode in ((self.config.parent, 0o750), (self.state, 0o750), (runtime, 0o755)):

@@ -20,6 +20,7 @@ import uvicorn
 from starlette.types import ASGIApp
 
 from clusterd import __version__
+from clusterd.admin import discovery
 from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -29,7 +30,6 @@ from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.memory import release_startup_memory
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
-from clusterd.setup import discovery
 from clusterd.web import limits
 from clusterd.web.app import MAX_HEAD, make_app
 from clusterd.web.changes import Changes

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
+from clusterd.admin.authority_clients import describe_affected, last_uses
 from clusterd.admission.web_users import TOKEN_USES, TOKENS
 from clusterd.client import AsyncClient, Denied, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.handlers.certificate_paths import own_certificate_path
-from clusterd.setup.authority_clients import describe_affected, last_uses
 
 
 async def read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, float]:

@@ -7,12 +7,12 @@ import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 
+from clusterd.admin.guests import join_first
 from clusterd.cli.doctor.finding import Finding, problem, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox
-from clusterd.setup.guests import join_first
 from guests.cli.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine

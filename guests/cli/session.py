@@ -12,11 +12,11 @@ from contextlib import AsyncExitStack, suppress
 from functools import wraps
 from typing import Any
 
+from clusterd.admin.audit import describe_user, find_origin
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import command_name, printable, write
 from clusterd.cli.steps import Steps, confirm
 from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
-from clusterd.setup.audit import describe_user, find_origin
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange
 from guests.cluster.orphans import read_takers

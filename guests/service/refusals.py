@@ -6,8 +6,8 @@ import asyncio
 import time
 from contextlib import suppress
 
+from clusterd.admin.guests import join_first
 from clusterd.client import ClientError, ConfigRefused
-from clusterd.setup.guests import join_first
 from guests.cluster import tree
 from guests.cluster.overview import find_other_manager
 from guests.cluster.reports import Trouble

@@ -42,7 +42,7 @@ _PROGRAMS = {
 _SERVICE = """
 import sys
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.setup.processes import service
+from clusterd.admin.processes import service
 from clusterd.state.node_paths import node_paths
 getattr(service, sys.argv[1])(node_paths(None, None, DEFAULT_SOCKET))
 """

@@ -16,7 +16,7 @@ from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
 START = """
-from clusterd.setup.processes import service
+from clusterd.admin.processes import service
 from clusterd.state.node_paths import node_paths
 service.start(node_paths(None, None, "/run/clusterd/clusterd.sock"))
 """

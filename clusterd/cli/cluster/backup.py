@@ -29,8 +29,8 @@ _UNSIGNED = "not signed, because the certificate authority is missing or must be
 
 
 def backup(context: CommandContext) -> int:
+    from clusterd.admin.backup import archive, encryption, restored_tree, saving, signing
     from clusterd.host import disk_probe
-    from clusterd.setup.backup import archive, encryption, restored_tree, saving, signing
 
     target = Path(context["FILE"])
     if context["FILE"] != "-":  # even looking at the target may hang, so both of its meanings are tried
@@ -93,7 +93,7 @@ def _check_new(target: Path, folder: Path | None) -> None:
 
 def _public_keys(context: CommandContext) -> list[Any]:
     """Return the public keys to encrypt for, or an empty list to use a passphrase."""
-    from clusterd.setup.backup.encryption import read_public_keys
+    from clusterd.admin.backup.encryption import read_public_keys
 
     keys = read_public_keys(context["key"], "--key", "value") if context["key"] else []
     file = context["keys"]

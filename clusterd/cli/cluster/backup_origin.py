@@ -10,8 +10,8 @@ from clusterd.cli.steps import confirm, is_interactive
 from clusterd.client import Denied
 
 if TYPE_CHECKING:
+    from clusterd.admin.backup.archive import Backup
     from clusterd.client import Client
-    from clusterd.setup.backup.archive import Backup
 
 _FORGED = "anybody who has the public key could have made it"
 
@@ -70,7 +70,7 @@ def confirm_origin(context: CommandContext, origin: Origin) -> None:
 
 
 def _current_signer(client: Client) -> str:
-    from clusterd.setup.backup import signing
+    from clusterd.admin.backup import signing
 
     try:
         return signing.fingerprint(signing.read_key(client))

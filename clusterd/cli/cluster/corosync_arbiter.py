@@ -11,7 +11,7 @@ from clusterd.client import Failed
 from quorum.device.types import DEFAULT_PORT
 
 if TYPE_CHECKING:
-    from clusterd.setup.quorum_device import Arbiter
+    from clusterd.admin.quorum_device import Arbiter
     from quorum.device.credentials import DeviceCredentials
 
 _DATABASE = "/etc/corosync/qnetd/nssdb"
@@ -24,7 +24,7 @@ def corosync_credentials(
 
     Without either, create a request, print the next steps and return None.
     """
-    from clusterd.setup import certificates, corosync_certificates
+    from clusterd.admin import certificates, corosync_certificates
 
     if context["certificate"]:
         return corosync_certificates.read_credentials(context["certificate"], cluster)

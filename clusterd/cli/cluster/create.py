@@ -11,17 +11,17 @@ from clusterd.cli.steps import Steps, is_interactive
 from clusterd.client import UsageError
 
 if TYPE_CHECKING:
+    from clusterd.admin.new_config import NewCluster
     from clusterd.config.schema import ClusterConfig
-    from clusterd.setup.new_config import NewCluster
     from clusterd.state.node_paths import NodePaths
 
 
 def create(context: CommandContext) -> int:
     from dataclasses import replace
 
-    from clusterd.setup import addresses, create, guests, leave, names, new_config
-    from clusterd.setup.processes import service
-    from clusterd.setup.undo import resume
+    from clusterd.admin import addresses, create, guests, leave, names, new_config
+    from clusterd.admin.processes import service
+    from clusterd.admin.undo import resume
     from clusterd.state.node_paths import node_paths
 
     where = node_paths(context["config"], context["state"], context.socket())
@@ -63,8 +63,8 @@ def create(context: CommandContext) -> int:
 
 def _complete(context: CommandContext, where: NodePaths, present: ClusterConfig) -> int:
     """Complete an interrupted creation, and report which steps were missing, if any."""
-    from clusterd.setup import create, new_config
-    from clusterd.setup.processes import service
+    from clusterd.admin import create, new_config
+    from clusterd.admin.processes import service
 
     answer, steps = describe_member(context, present), Steps(context)
     name, cluster = present.name_of(present.me), present.cluster_name
@@ -95,7 +95,7 @@ def _loopback_warnings(new: NewCluster) -> list[str]:
 
 def _duplicate_name(new: NewCluster) -> list[str]:
     """Return a warning if another cluster on these networks has the same name."""
-    from clusterd.setup import discovery
+    from clusterd.admin import discovery
 
     found = discovery.warn_of_same_name(new.cluster, {one.address for one in new.links.values()})
     return [f"{found}; choose another name, or change it later with `clusterctl rename`"] if found else []
@@ -111,7 +111,7 @@ def _password(context: CommandContext, new: NewCluster) -> str:
 
 def _print_plan(context: CommandContext, where: NodePaths, new: NewCluster, warnings: list[str]) -> int:
     """Print the result of --dry-run."""
-    from clusterd.setup import new_config
+    from clusterd.admin import new_config
 
     text = new_config.create_config(new, bytes(32)).decode()
     text = text.replace(bytes(32).hex(), "(generated at creation)")

@@ -7,6 +7,9 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 from cfs.io.generations import StoreBusy
+from clusterd.admin.importing import programs, progress
+from clusterd.admin.processes import service
+from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.cli.context import CommandContext
 from clusterd.cli.hints import adapt_commands
 from clusterd.cli.output import printable
@@ -15,9 +18,6 @@ from clusterd.client import Conflict, Failed
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
 from clusterd.lab import actions, layout, waiting
-from clusterd.setup.migration import programs, progress
-from clusterd.setup.processes import service
-from clusterd.setup.undo.file_swap import FileSwap
 from clusterd.state import damage
 from clusterd.state.config_files import NodeFiles
 from clusterd.state.damage import Damage

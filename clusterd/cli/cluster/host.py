@@ -10,14 +10,14 @@ from clusterd.client import Conflict
 from clusterd.control.codes import DEFAULT_SOCKET
 
 if TYPE_CHECKING:
-    from clusterd.setup.processes.install import InstallTarget
+    from clusterd.admin.processes.install import InstallTarget
     from clusterd.state.node_paths import NodePaths
 
 
 def install(context: CommandContext) -> int:
+    from clusterd.admin import create, storages
+    from clusterd.admin.processes import install, service
     from clusterd.cli import complete, manual_pages
-    from clusterd.setup import create, storages
-    from clusterd.setup.processes import install, service
     from clusterd.state.node_paths import node_paths
 
     target, steps = _target(context), Steps(context)
@@ -47,7 +47,7 @@ def _differences(before: dict[str, str], after: dict[str, str]) -> list[str]:
 
 
 def uninstall(context: CommandContext) -> int:
-    from clusterd.setup.processes import install, service
+    from clusterd.admin.processes import install, service
 
     target, steps = _target(context), Steps(context)
     before = install.list_installed(target)
@@ -67,9 +67,9 @@ def uninstall(context: CommandContext) -> int:
 
 
 def start(context: CommandContext) -> int:
-    from clusterd.setup import create
-    from clusterd.setup.processes import service
-    from clusterd.setup.undo import unfinished_join
+    from clusterd.admin import create
+    from clusterd.admin.processes import service
+    from clusterd.admin.undo import unfinished_join
 
     where, steps = checked_paths(context), Steps(context)
     node = context.stopped_node()
@@ -100,7 +100,7 @@ def start(context: CommandContext) -> int:
 
 
 def stop(context: CommandContext) -> int:
-    from clusterd.setup.processes import service
+    from clusterd.admin.processes import service
 
     where = checked_paths(context)
     pid = service.process_id(where)
@@ -119,7 +119,7 @@ def _target(context: CommandContext) -> InstallTarget:
     """Return the directories that the command line selects. Raises UsageError if apt manages them."""
     from pathlib import Path
 
-    from clusterd.setup.processes.install import InstallTarget, default_prefix, refuse_package
+    from clusterd.admin.processes.install import InstallTarget, default_prefix, refuse_package
 
     staging = context["destdir"].rstrip("/")
     target = InstallTarget(Path(context["prefix"]) if context["prefix"] else default_prefix(staging), staging)

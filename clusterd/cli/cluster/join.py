@@ -24,17 +24,17 @@ from clusterd.client import Conflict, Denied, Failed, NoQuorum, NotFound, UsageE
 from clusterd.host import proxmox
 
 if TYPE_CHECKING:
+    from clusterd.admin.https_client import Trust
+    from clusterd.admin.join import JoinPlan
     from clusterd.client import Client
     from clusterd.config.schema import ClusterConfig
     from clusterd.netcheck.findings import Finding
-    from clusterd.setup.https_client import Trust
-    from clusterd.setup.join import JoinPlan
 
 _COPY_TOKEN = "copy the whole token from `clusterctl join-token`"
 
 
 def info(context: CommandContext) -> int:
-    from clusterd.setup.join_info import JoinInfo, format_member
+    from clusterd.admin.join_info import JoinInfo, format_member
 
     with context.client() as client:
         _check_may_invite(client)
@@ -93,7 +93,7 @@ def _fingerprint(context: CommandContext) -> str:
     A certificate that is due for renewal is renewed first, so that the fingerprint does not change seconds later.
     Renewal can be due, for example, after a node has left.
     """
-    from clusterd.setup import certificate_renewal, certificates
+    from clusterd.admin import certificate_renewal, certificates
 
     with context.client() as client:
         with contextlib.suppress(NoQuorum, Denied):  # users without access to private keys may also invite hosts
@@ -105,9 +105,9 @@ def _fingerprint(context: CommandContext) -> str:
 
 
 def token(context: CommandContext) -> int:
+    from clusterd.admin import audit
+    from clusterd.admin.join_info import format_member
     from clusterd.admission import tokens
-    from clusterd.setup import audit
-    from clusterd.setup.join_info import format_member
 
     ttl = context["ttl"] or tokens.DEFAULT_TTL
     if ttl > tokens.MAX_TTL:
@@ -134,13 +134,13 @@ def token(context: CommandContext) -> int:
 
 
 def add(context: CommandContext) -> int:
-    from clusterd.setup import create, join, names, storages
-    from clusterd.setup import join_info as invitation
-    from clusterd.setup.guests import check_no_pmxcfs_guests, find_guests, join_first
-    from clusterd.setup.https_client import HttpsClient, find_port
-    from clusterd.setup.processes import service
-    from clusterd.setup.undo import resume
-    from clusterd.setup.undo.file_swap import FileSwap
+    from clusterd.admin import create, join, names, storages
+    from clusterd.admin import join_info as invitation
+    from clusterd.admin.guests import check_no_pmxcfs_guests, find_guests, join_first
+    from clusterd.admin.https_client import HttpsClient, find_port
+    from clusterd.admin.processes import service
+    from clusterd.admin.undo import resume
+    from clusterd.admin.undo.file_swap import FileSwap
     from clusterd.state.node_paths import node_paths
 
     where = node_paths(context["config"], context["state"], context.socket())
@@ -230,7 +230,7 @@ def _already_member(context: CommandContext, found: ClusterConfig, address: str)
     Raises Conflict if the host is in another cluster, was removed from this one, or differs from the given options.
     Raises NoDaemon if that cannot be checked.
     """
-    from clusterd.setup import join
+    from clusterd.admin import join
 
     with context.client() as client:
         if not join.is_member(found, address, client):
@@ -250,8 +250,8 @@ def _identity(plan: JoinPlan) -> str:
 
 def _secret(context: CommandContext, address: str, port: int) -> str:
     """Return the join token or the cluster's password, from an option or a prompt. Raises UsageError."""
+    from clusterd.admin.https_client import check_reachable
     from clusterd.admission import tokens
-    from clusterd.setup.https_client import check_reachable
 
     if context["token-file"] is not None:
         return _parse_token(read_secret(context["token-file"]))
@@ -282,8 +282,8 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
     The function checks the certificate's fingerprint against --fingerprint, the string from `join-info` or the token.
     If none of these was given, the function asks the user.
     """
+    from clusterd.admin.https_client import trust_fingerprint
     from clusterd.admission import tokens
-    from clusterd.setup.https_client import trust_fingerprint
 
     if context["fingerprint"] or known:
         return trust_fingerprint(context["fingerprint"] or known)
@@ -307,7 +307,7 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
 
 
 def certificates(context: CommandContext) -> int:
-    from clusterd.setup import authority_clients, certificate_renewal, create, quorum_device, ssh_keys
+    from clusterd.admin import authority_clients, certificate_renewal, create, quorum_device, ssh_keys
 
     dry_run, warnings = bool(context["dry-run"]), list[str]()
     if context["ssh"]:
@@ -326,7 +326,7 @@ def certificates(context: CommandContext) -> int:
         if key := quorum_device.renew_key(client, dry_run):  # last, because the arbiter may be unreachable
             made = [*made, key]
         if context["ssh"]:
-            from clusterd.setup import ssh_host
+            from clusterd.admin import ssh_host
 
             made = [*made, *ssh_host.share(client, lambda keys: _confirm_keys(context, keys), dry_run)]
             warnings += [*ssh_host.find_skipped(client), *ssh_host.find_problems()]
@@ -357,8 +357,8 @@ def _check_own_host(context: CommandContext) -> None:
 
 
 def change_password(context: CommandContext) -> int:
+    from clusterd.admin import create
     from clusterd.admission import password
-    from clusterd.setup import create
 
     with context.client() as client:
         check_may_change(client)

@@ -10,16 +10,16 @@ from clusterd.cli.steps import Steps, check_may_change, confirm
 from clusterd.client import Client, Conflict, Failed, NoDaemon, NoQuorum, NotFound
 
 if TYPE_CHECKING:
+    from clusterd.admin.exposure import Exposure
+    from clusterd.admin.leave import Leftovers
     from clusterd.control.responses.status import Node
-    from clusterd.setup.exposure import Exposure
-    from clusterd.setup.leave import Leftovers
     from clusterd.state.node_paths import NodePaths
 
 
 def delnode(context: CommandContext) -> int:
-    from clusterd.setup import authority_clients
-    from clusterd.setup import leave as leaving
-    from clusterd.setup.exposure import find_exposures
+    from clusterd.admin import authority_clients
+    from clusterd.admin import leave as leaving
+    from clusterd.admin.exposure import find_exposures
 
     steps = Steps(context)
 
@@ -64,7 +64,7 @@ def delnode(context: CommandContext) -> int:
 
 def describe_review(name: str, review: list[Exposure]) -> str:
     """Return a line for each thing to review, with its command."""
-    from clusterd.setup.guests import join_first
+    from clusterd.admin.guests import join_first
 
     lines = [f"{name} could read and change everything. If it may be in the wrong hands, review or replace:"]
     width = max(len(one.command) for one in review)
@@ -105,7 +105,7 @@ def _already_removed(context: CommandContext, client: Client) -> int:
 
 
 def _next_steps(name: str, left: Leftovers, files: str) -> str:
-    from clusterd.setup.guests import join_first
+    from clusterd.admin.guests import join_first
 
     lines = [""]
     if left.files:
@@ -120,10 +120,10 @@ def _next_steps(name: str, left: Leftovers, files: str) -> str:
 
 
 def leave(context: CommandContext) -> int:
+    from clusterd.admin import authority_clients
+    from clusterd.admin import leave as leaving
+    from clusterd.admin.undo import resume
     from clusterd.host import disk_probe
-    from clusterd.setup import authority_clients
-    from clusterd.setup import leave as leaving
-    from clusterd.setup.undo import resume
     from clusterd.state.node_paths import node_paths
 
     where = node_paths(context["config"], context["state"], context.socket())
@@ -174,8 +174,8 @@ def leave(context: CommandContext) -> int:
 
 def _already_standalone(context: CommandContext, where: NodePaths) -> int:
     """Report success if this host is not in a cluster. Raises Conflict if its daemon uses other files."""
-    from clusterd.setup import create
-    from clusterd.setup.processes import service
+    from clusterd.admin import create
+    from clusterd.admin.processes import service
 
     standalone = create.standalone_config(where)
     if standalone is None and service.running_pid(where) is not None:
@@ -203,7 +203,7 @@ def _check_may_leave(client: Client, name: str, force: bool, alone: bool) -> Non
            both cases, neither quorum nor a readable tree is required. The tree may be unreadable, because a node
            without quorum cannot know whether its last writes have been committed.
     """
-    from clusterd.setup import leave as leaving
+    from clusterd.admin import leave as leaving
 
     now = client.status()
     if now["cluster"].get("removed"):

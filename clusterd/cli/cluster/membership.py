@@ -37,8 +37,8 @@ def describe_member(context: CommandContext, found: ClusterConfig) -> dict[str, 
 
 
 def _check_options(context: CommandContext, found: ClusterConfig) -> None:
-    from clusterd.setup.addresses import resolve_address
-    from clusterd.setup.names import given_links
+    from clusterd.admin.addresses import resolve_address
+    from clusterd.admin.names import given_links
 
     me = found.transport.nodes[found.me]
     already = f"{me.name} is already in cluster {found.cluster_name}"

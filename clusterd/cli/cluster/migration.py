@@ -12,11 +12,11 @@ from clusterd.cli.steps import Steps, confirm, is_interactive
 from clusterd.client import ClientError
 
 if TYPE_CHECKING:
-    from clusterd.setup.migration.channel import Channel
-    from clusterd.setup.migration.drive import Waiting
-    from clusterd.setup.migration.findings import Findings
-    from clusterd.setup.migration.host_steps import HostChangeover
-    from clusterd.setup.migration.lockstep import Stack
+    from clusterd.admin.importing.channel import Channel
+    from clusterd.admin.importing.drive import Waiting
+    from clusterd.admin.importing.findings import Findings
+    from clusterd.admin.importing.host_steps import HostChangeover
+    from clusterd.admin.importing.lockstep import Stack
 
 _WAIT, _WAIT_AT_TERMINAL = 3.0, 30.0
 """Seconds for which a dry run waits for that on the other nodes."""
@@ -33,10 +33,10 @@ def run(context: CommandContext) -> int:
 
 
 def _run(context: CommandContext) -> int:
-    from clusterd.setup import storages
-    from clusterd.setup.migration import drive, progress
-    from clusterd.setup.migration.findings import Findings
-    from clusterd.setup.undo import resume
+    from clusterd.admin import storages
+    from clusterd.admin.importing import drive, progress
+    from clusterd.admin.importing.findings import Findings
+    from clusterd.admin.undo import resume
 
     place, steps, findings = checked_paths(context), Steps(context), Findings()
     target, dry_run = drive.COROSYNC if context["undo"] else drive.CLUSTERD, bool(context["dry-run"])
@@ -84,7 +84,7 @@ def _run(context: CommandContext) -> int:
 
 def _rehearse(context: CommandContext, changeover: HostChangeover, reports: Channel, findings: Findings) -> list[str]:
     """Compare this node with the others, and return the names of those that did not answer."""
-    from clusterd.setup.migration import drive
+    from clusterd.admin.importing import drive
 
     if changeover.is_cleared():
         return []
@@ -107,7 +107,7 @@ def _compare(fingerprint: str) -> None:
 
 
 def _announce(context: CommandContext, target: Stack, waiting: Waiting) -> None:
-    from clusterd.setup.migration.progress import COMMANDS
+    from clusterd.admin.importing.progress import COMMANDS
 
     if waiting.opposed:
         text = f"{', '.join(waiting.opposed)}: the command there works in the other direction"

@@ -14,14 +14,14 @@ from clusterd.client import Client, UsageError
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
+    from clusterd.admin.quorum_device import Arbiter
     from clusterd.config.schema import ClusterConfig
     from clusterd.control.responses.status import Status
-    from clusterd.setup.quorum_device import Arbiter
     from quorum.device.credentials import DeviceCredentials
 
 
 def setup(context: CommandContext) -> int:
-    from clusterd.setup import quorum_device
+    from clusterd.admin import quorum_device
 
     steps = Steps(context)
     arbiter = quorum_device.Arbiter(context["ADDR"], context["port"], context["algorithm"], context["tie-breaker"])
@@ -62,7 +62,7 @@ def setup(context: CommandContext) -> int:
 
 
 def _check_arbiter(client: Client, arbiter: Arbiter, steps: Steps) -> None:
-    from clusterd.setup import quorum_device
+    from clusterd.admin import quorum_device
 
     seconds = quorum_device.check_reachable(client, arbiter)
     steps(f"{arbiter.host} can be reached from every node (round trip: {seconds * 1000:.1f} ms)")
@@ -86,8 +86,8 @@ def _signed_by_hand(
     context: CommandContext, client: Client, config: ClusterConfig, arbiter: Arbiter
 ) -> DeviceCredentials | None:
     """Return the credentials for a corosync-qnetd, or None if the user must first have a request signed."""
+    from clusterd.admin import quorum_device
     from clusterd.cli.cluster.corosync_arbiter import corosync_credentials
-    from clusterd.setup import quorum_device
 
     present, _ = quorum_device.read_credentials(client)
     current = config.device is not None and (config.device.host, config.device.port) == (arbiter.host, arbiter.port)
@@ -98,7 +98,7 @@ def _enroll(
     context: CommandContext, client: Client, config: ClusterConfig, arbiter: Arbiter, steps: Steps
 ) -> DeviceCredentials | None:
     """Return new credentials, or None if the arbiter accepts the present ones. A dry run only checks the token."""
-    from clusterd.setup import quorum_device
+    from clusterd.admin import quorum_device
 
     if quorum_device.has_valid_key(client, arbiter, config):
         steps("the arbiter knows this cluster, and accepts it without a token")
@@ -145,7 +145,7 @@ def status(context: CommandContext) -> int:
 
 
 def remove(context: CommandContext) -> int:
-    from clusterd.setup import quorum_device
+    from clusterd.admin import quorum_device
 
     steps = Steps(context)
     with context.client() as client:

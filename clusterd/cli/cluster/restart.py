@@ -26,8 +26,8 @@ _NOT_WORTH_WAITING = ("votes", "no_writes", "level", "foreign_arbiter", "arbiter
 
 
 def restart(context: CommandContext) -> int:
+    from clusterd.admin.processes import service
     from clusterd.cli.cluster.host import checked_paths
-    from clusterd.setup.processes import service
 
     where = checked_paths(context)
     wait: float | None = context["wait"]

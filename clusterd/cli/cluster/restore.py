@@ -17,10 +17,10 @@ from clusterd.client import Conflict, Failed, NoDaemon, NotFound, UsageError
 
 if TYPE_CHECKING:
     from cfs.tree.entries import StateImage
+    from clusterd.admin.backup.access import Revived
+    from clusterd.admin.backup.archive import Backup
+    from clusterd.admin.backup.new_host import NewHost, OldArbiter
     from clusterd.client import Client
-    from clusterd.setup.backup.access import Revived
-    from clusterd.setup.backup.archive import Backup
-    from clusterd.setup.backup.new_host import NewHost, OldArbiter
     from clusterd.state.node_paths import NodePaths
 
 _SHOWN = 30
@@ -31,7 +31,7 @@ _PROXMOX_STARTS = (
 
 
 def restore(context: CommandContext) -> int:
-    from clusterd.setup import create
+    from clusterd.admin import create
     from clusterd.state.node_paths import node_paths
 
     backup, by_passphrase = _read(context)
@@ -54,7 +54,7 @@ def restore(context: CommandContext) -> int:
 
 def _read(context: CommandContext) -> tuple[Backup, bool]:
     """Return the backup, and whether a passphrase has opened it."""
-    from clusterd.setup.backup import archive, encryption
+    from clusterd.admin.backup import archive, encryption
 
     if context["FILE"] == "-" and context["passphrase-file"] == "-":
         raise UsageError("standard input cannot contain both the backup and the passphrase")
@@ -79,10 +79,10 @@ def _date(backup: Backup) -> str:
 
 
 def _restore_files(context: CommandContext, client: Client, backup: Backup, origin: Origin) -> int:
+    from clusterd.admin.backup import access, restored_tree
+    from clusterd.admin.guests import join_first
     from clusterd.cli.files.restoring import Restoration, compare, current_entries, exclusion_reason, find_revived
     from clusterd.config import held_guests
-    from clusterd.setup.backup import access, restored_tree
-    from clusterd.setup.guests import join_first
 
     cluster = client.connect().cluster
     if backup.cluster != cluster and not context["other-cluster"]:
@@ -139,11 +139,11 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup, orig
 
 
 def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup, origin: Origin) -> int:
+    from clusterd.admin import audit, discovery, leave, names, storages
+    from clusterd.admin.backup import access, new_host, restored_tree
+    from clusterd.admin.processes import service
+    from clusterd.admin.undo import resume
     from clusterd.client import Client
-    from clusterd.setup import audit, discovery, leave, names, storages
-    from clusterd.setup.backup import access, new_host, restored_tree
-    from clusterd.setup.processes import service
-    from clusterd.setup.undo import resume
 
     steps, held = Steps(context), restored_tree.find_guests(backup.files)
     host = new_host.plan_host(backup, _choose_node(context, backup), names.given_links(dict(context.values)))
@@ -191,7 +191,7 @@ def _restore_cluster(context: CommandContext, place: NodePaths, backup: Backup, 
 
 def _find_access(tree: StateImage) -> tuple[list[Revived], list[str]]:
     """Return the users and API tokens in a tree, and its other files that are not ordinary."""
-    from clusterd.setup.backup import access
+    from clusterd.admin.backup import access
     from quorum.device.credentials import FORMER_PATH
 
     revived, others = [], []
@@ -222,8 +222,8 @@ def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[dict[str, s
 
 def _describe_limits(place: NodePaths, arbiter: OldArbiter | None, held: list[int]) -> Iterator[str]:
     """Yield a warning for each thing that the restored cluster does not take from the backup or from this host."""
+    from clusterd.admin import create, guests
     from clusterd.host import proxmox
-    from clusterd.setup import create, guests
 
     if arbiter:
         yield f"the arbiter {arbiter.host} is left out, because the original cluster may still use it"
@@ -238,7 +238,7 @@ def _describe_limits(place: NodePaths, arbiter: OldArbiter | None, held: list[in
 
 
 def _warn(steps: Steps, host: NewHost, same_name: str | None) -> None:
-    from clusterd.setup import create
+    from clusterd.admin import create
 
     if same_name:
         steps.warn(f"{same_name}; the old cluster may still be running")
@@ -257,8 +257,8 @@ def _choose_node(context: CommandContext, backup: Backup) -> str:
 
     This is the one given, the one with this host's name, or the only one. Otherwise, ask.
     """
-    from clusterd.setup import create
-    from clusterd.setup.backup import new_host
+    from clusterd.admin import create
+    from clusterd.admin.backup import new_host
 
     nodes, host = [*new_host.old_nodes(backup)], create.host_name()
     listed = printable(_join_some(nodes))

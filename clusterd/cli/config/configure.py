@@ -191,7 +191,7 @@ def _wait_for_confirmation(context: CommandContext, client: Client, window: floa
 
     window: seconds within which all nodes must confirm the change.
     """
-    from clusterd.setup.config_edit import wait_for_confirmation
+    from clusterd.admin.config_edit import wait_for_confirmation
 
     ended: list[Confirmed | ClientError] = []
 
@@ -254,8 +254,8 @@ def link_add(context: CommandContext) -> int:
 
 
 def link_change(context: CommandContext) -> int:
+    from clusterd.admin.guests import join_first
     from clusterd.config import amend
-    from clusterd.setup.guests import join_first
 
     link, given = context["K"], context["NODE=ADDR"] or []
     with context.client() as client:
@@ -290,8 +290,8 @@ def link_remove(context: CommandContext) -> int:
 
 
 def set_address(context: CommandContext) -> int:
+    from clusterd.admin import leave
     from clusterd.config import amend
-    from clusterd.setup import leave
 
     with context.client() as client:
         node = leave.find_node(client, context["NODE"])
@@ -306,7 +306,7 @@ def set_address(context: CommandContext) -> int:
 
 
 def set_votes(context: CommandContext) -> int:
-    from clusterd.setup import config_edit, leave
+    from clusterd.admin import config_edit, leave
 
     with context.client() as client:
         node, votes, dry_run = leave.find_node(client, context["NODE"]), context["V"], bool(context["dry-run"])
@@ -366,7 +366,7 @@ def _interface_keys(context: CommandContext) -> dict[str, str]:
 
 def _addresses(client: Client, pairs: list[str]) -> dict[int, str]:
     """Parse `NODE=ADDRESS` arguments. Return node id -> IP address."""
-    from clusterd.setup import leave
+    from clusterd.admin import leave
 
     found: dict[int, str] = {}
     for pair in pairs:
@@ -379,7 +379,7 @@ def _addresses(client: Client, pairs: list[str]) -> dict[int, str]:
 
 def _resolve(address: str) -> str:
     """Return the IP address of a host name. The name itself is not stored, because it may later resolve differently."""
-    from clusterd.setup.addresses import DEFAULT_IP_VERSION, resolve_address
+    from clusterd.admin.addresses import DEFAULT_IP_VERSION, resolve_address
 
     ip = resolve_address(address, DEFAULT_IP_VERSION)
     if ip is None:

@@ -7,7 +7,7 @@ from clusterd.cli.status.status import verdict_line
 
 
 def expected(context: CommandContext) -> int:
-    from clusterd.setup.expected_votes import set_expected
+    from clusterd.admin.expected_votes import set_expected
 
     votes, dry_run = context["N"], bool(context["dry-run"])
     with context.client() as client:

@@ -32,8 +32,8 @@ def rename(context: CommandContext) -> int:
 
 
 def _rename_cluster(context: CommandContext) -> int:
+    from clusterd.admin import discovery
     from clusterd.config import amend
-    from clusterd.setup import discovery
 
     new = context["cluster"]
     with context.client() as client:
@@ -50,8 +50,8 @@ def _rename_cluster(context: CommandContext) -> int:
 
 def _rename_node(context: CommandContext, wanted: str, new: str) -> int:
     """Change the name in the configuration, then move the files. If interrupted, the command can be run again."""
+    from clusterd.admin import certificate_renewal, leave
     from clusterd.config import amend
-    from clusterd.setup import certificate_renewal, leave
 
     steps = Steps(context)
     answer: dict[str, Any] = {"dry_run": bool(context["dry-run"])}
@@ -110,7 +110,7 @@ def _resume(client: Client, wanted: str, new: str, names: Collection[str]) -> st
     names: the current names of all nodes.
     Return None if nothing is left to do. Raises Conflict if `new` is the name of another node.
     """
-    from clusterd.setup import leave
+    from clusterd.admin import leave
 
     with contextlib.suppress(NotFound, ValueError):
         was, now = client.cat(RENAMING)["data"].decode().split()

@@ -20,11 +20,11 @@ ANSWER_TIMEOUT = 10.0
 
 
 def arbiter(facts: NodeFacts) -> Finding:
+    from clusterd.admin.quorum_device import is_far
     from clusterd.client import ClientError, Denied, Timeout
     from clusterd.handlers.device_summary import setup_command
     from clusterd.handlers.problems import gives_way
     from clusterd.host.deadlines import call_within
-    from clusterd.setup.quorum_device import is_far
 
     if facts.status is None:
         return skipped("no daemon")
@@ -89,8 +89,8 @@ def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, fl
     """
     import datetime as dt
 
-    from clusterd.setup import arbiter_enrollment, certificates
-    from clusterd.setup.quorum_device import read_credentials
+    from clusterd.admin import arbiter_enrollment, certificates
+    from clusterd.admin.quorum_device import read_credentials
 
     assert facts.status is not None
     with facts.client() as client:

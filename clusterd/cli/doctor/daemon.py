@@ -36,7 +36,7 @@ def running(facts: NodeFacts) -> Finding:
 
 def _last_log_line(facts: NodeFacts) -> str:
     """Return the last line of the daemon's log, or "" if it cannot be read."""
-    from clusterd.setup.processes.service import has_systemd
+    from clusterd.admin.processes.service import has_systemd
 
     if facts.lab:
         lines = _read_tail(facts.options.config.with_name("clusterd.log"))

@@ -16,9 +16,9 @@ _NO_JOINS = "hosts cannot join through this node"
 
 def mount(facts: NodeFacts) -> Finding:
     """Check that the cluster's files are mounted."""
+    from clusterd.admin.processes import mount_point
+    from clusterd.admin.processes.service import MOUNT, has_systemd
     from clusterd.mount import mounting
-    from clusterd.setup.processes import mount_point
-    from clusterd.setup.processes.service import MOUNT, has_systemd
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)
@@ -42,7 +42,7 @@ def mount(facts: NodeFacts) -> Finding:
 
 def web(facts: NodeFacts) -> Finding:
     """Check that clusterd-web is listening on its port and is not running as root."""
-    from clusterd.setup.processes.install import is_packaged
+    from clusterd.admin.processes.install import is_packaged
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)
@@ -68,8 +68,8 @@ def web(facts: NodeFacts) -> Finding:
 
 def programs(facts: NodeFacts) -> Finding:
     """Check that programs for corosync and pmxcfs can use this node."""
+    from clusterd.admin.processes import replaced_units
     from clusterd.cli.status import compat
-    from clusterd.setup.processes import replaced_units
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)

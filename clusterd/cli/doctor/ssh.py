@@ -8,7 +8,7 @@ from clusterd.cli.doctor.node_facts import NodeFacts
 
 def root_keys(facts: NodeFacts) -> Finding:
     """Look for the links into the tree that `updatecerts --ssh` of version 0.3 has created."""
-    from clusterd.setup import ssh_host
+    from clusterd.admin import ssh_host
 
     if not facts.is_host:
         return skipped("only checked for the host's own daemon")

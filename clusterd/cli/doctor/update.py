@@ -39,8 +39,8 @@ def old_nodes(facts: NodeFacts) -> Finding | None:
 
 def corosync_users(facts: NodeFacts) -> Finding | None:
     """Describe the rights of those whom only corosync.conf admits to corosync's services."""
+    from clusterd.admin.processes import replaced_units
     from clusterd.config.parser import Problems, parse
-    from clusterd.setup.processes import replaced_units
 
     sections = parse((facts.active_text or "").encode(), Problems()).named("uidgid")
     admitted = [f"{key.name} {key.value}" for section in sections for key in section.keys]

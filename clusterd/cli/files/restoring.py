@@ -10,10 +10,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from clusterd.admin.backup import access
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
 from clusterd.config import held_guests
-from clusterd.setup.backup import access
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry

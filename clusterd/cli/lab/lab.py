@@ -53,9 +53,9 @@ def up(context: CommandContext) -> int:
 
 def _set_up_arbiter(lab: Lab, progress: waiting.Progress) -> None:
     """Let the lab's arbiter vote for its cluster, unless it already does."""
+    from clusterd.admin import quorum_device
     from clusterd.cli.active_config import load_active_config
     from clusterd.qnetd.local_client import ask
-    from clusterd.setup import quorum_device
 
     with Client(lab.socket(1), name="lab") as client:
         if client.qdevice()["qdevice"] is not None:

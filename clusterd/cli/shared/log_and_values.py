@@ -40,7 +40,7 @@ def log(context: CommandContext) -> int:
 
 
 def _write(context: CommandContext) -> int:
-    from clusterd.setup import audit
+    from clusterd.admin import audit
 
     user = audit.user_name()
     with context.client() as client:

@@ -66,14 +66,14 @@ def integer(least: int) -> Callable[[str], int]:
 
 def link_address(text: str) -> str:
     """Check `[address=]ADDRESS[,priority=N]` and return it unchanged."""
-    from clusterd.setup import names
+    from clusterd.admin import names
 
     names.link_address(text)
     return text
 
 
 def cluster_name(text: str) -> str:
-    from clusterd.setup import names
+    from clusterd.admin import names
 
     return names.cluster_name(text)
 

@@ -68,7 +68,7 @@ def find_problems(answer: Programs, own_host: bool) -> Iterator[Problem]:
 
 
 def _find_host_problems() -> Iterator[Problem]:
-    from clusterd.setup.processes import replaced_units, service
+    from clusterd.admin.processes import replaced_units, service
 
     wanted = replaced_units.is_wanted()
     replaced = replaced_units.replaced_units()
@@ -96,7 +96,7 @@ def _find_host_problems() -> Iterator[Problem]:
 
 
 def _is_enabled(unit: str) -> bool:
-    from clusterd.setup.processes import service
+    from clusterd.admin.processes import service
 
     return service.has_systemd() and service.systemctl("is-enabled", "--quiet", unit).returncode == 0
 

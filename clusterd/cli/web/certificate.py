@@ -5,14 +5,14 @@ from __future__ import annotations
 import datetime as dt
 import time
 
+from clusterd.admin import own_certificate
+from clusterd.admin.leave import find_node
+from clusterd.admin.own_certificate import Description, NodeCertificates
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, check_may_change
 from clusterd.client import Client, UsageError
 from clusterd.host.own_certificate import MAX_BYTES
-from clusterd.setup import own_certificate
-from clusterd.setup.leave import find_node
-from clusterd.setup.own_certificate import Description, NodeCertificates
 
 
 def set_(context: CommandContext) -> int:

@@ -19,6 +19,10 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from clusterd.admin import addresses, certificates, create
+from clusterd.admin.host_requests import Create, Join
+from clusterd.admin.processes.detached import service_environment
+from clusterd.admin.processes.program import module_command
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.web.blocked_ports import find_blocked_ports
@@ -29,10 +33,6 @@ from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.server.credentials import WEB_USER
 from clusterd.host import interfaces, proxmox
 from clusterd.host.sockets import listen
-from clusterd.setup import addresses, certificates, create
-from clusterd.setup.host_requests import Create, Join
-from clusterd.setup.processes.detached import service_environment
-from clusterd.setup.processes.program import module_command
 from clusterd.state.node_paths import require_root
 from transport.link.events import format_address
 

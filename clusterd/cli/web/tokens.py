@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from typing import Any
 
+from clusterd.admin import audit
 from clusterd.admission.web_users import TOKENS, ApiToken, new_secret, secret_digest, token_path
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.web import records
-from clusterd.setup import audit
 
 
 def create(context: CommandContext) -> int:

@@ -13,11 +13,11 @@ import json
 import socket
 import sys
 
+from clusterd.admin.host_requests import MAX_REQUEST
 from clusterd.client import AsyncClient
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import configure_logging
 from clusterd.host.tls import load_certificate
-from clusterd.setup.host_requests import MAX_REQUEST
 from clusterd.web import limits
 from clusterd.web.__main__ import Server
 from clusterd.web.app import make_app

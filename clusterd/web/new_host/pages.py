@@ -16,9 +16,9 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.routing import BaseRoute, Route
 
+from clusterd.admin.host_requests import Create, Join, ListNetworks
 from clusterd.client import ClientError, UsageError
 from clusterd.host import proxmox
-from clusterd.setup.host_requests import Create, Join, ListNetworks
 from clusterd.web.changes import Changes, stream
 from clusterd.web.commands import Command
 from clusterd.web.new_host.forms import read_create, read_join

@@ -10,8 +10,8 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from clusterd.admin.host_requests import Request
 from clusterd.client import Failed
-from clusterd.setup.host_requests import Request
 
 
 class RootProcess:

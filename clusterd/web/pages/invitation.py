@@ -8,10 +8,10 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
+from clusterd.admin.join_info import format_member
 from clusterd.admission.tokens import token_path
 from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
-from clusterd.setup.join_info import format_member
 from clusterd.web.commands import Commands
 from clusterd.web.invitations import Invitation, Invitations
 from clusterd.web.pages.change import caller_of

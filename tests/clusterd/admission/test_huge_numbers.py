@@ -8,11 +8,11 @@ import json
 import pytest
 
 from cfs.node_status.service import ValueChanged
+from clusterd.admin import join_info
 from clusterd.admission import password, tokens, web_users
 from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.admission.ended_sessions import KEY
 from clusterd.client import UsageError
-from clusterd.setup import join_info
 from tests.clusterd.admission.test_admission import NOW, World
 from tests.clusterd.admission.test_ended_sessions import Cluster, session
 

@@ -14,6 +14,8 @@ from typing import Any, cast
 
 import pytest
 
+from clusterd.admin import certificate_renewal
+from clusterd.admin.processes import service
 from clusterd.admission.password import password_file
 from clusterd.cli.context import CommandContext
 from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, network, password, run, services
@@ -23,12 +25,10 @@ from clusterd.client import NotFound
 from clusterd.config import authkey
 from clusterd.host import disk_probe, sockets
 from clusterd.mount import mounting
-from clusterd.setup import certificate_renewal
-from clusterd.setup.processes import service
+from tests.clusterd.admin.test_certificates import made
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG, FakeBackend
-from tests.clusterd.setup.test_certificates import made
 from transport.io.files import write_durably
 
 OPTIONS = {"json": False, "node": None, "lab": None, "socket": "/nowhere"}

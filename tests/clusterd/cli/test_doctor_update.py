@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin.certificates import create_authority
+from clusterd.admin.processes import replaced_units
 from clusterd.cli.doctor import certificates, update
 from clusterd.host import daily_backup
-from clusterd.setup.certificates import create_authority
-from clusterd.setup.processes import replaced_units
 from tests.clusterd.config.samples import three
 
 

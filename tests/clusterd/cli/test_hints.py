@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin.processes import service
 from clusterd.cli.context import CommandContext
 from clusterd.cli.hints import adapt_commands, hint_for, regain_quorum
 from clusterd.client import ClientError, NoDaemon, NoQuorum
-from clusterd.setup.processes import service
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import FakeBackend
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.admin.processes.install import PROGRAMS
 from clusterd.cli.grammar import COMMANDS, GLOBAL_OPTIONS
 from clusterd.cli.manual_pages import _STATUS, PAGES
 from clusterd.cli.roff import Page, escape
 from clusterd.control.codes import EXIT_STATUS
-from clusterd.setup.processes.install import PROGRAMS
 from tests.clusterd.cli.conftest import Ctl
 
 

@@ -7,12 +7,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from clusterd.admin.processes import service
 from clusterd.cli.cluster import host, restart
 from clusterd.cli.cluster.restart import find_missing
 from clusterd.client import Client, Failed, UsageError
 from clusterd.control.responses.status import Status
 from clusterd.host import disk_probe
-from clusterd.setup.processes import service
 from clusterd.state.node_paths import NodePaths
 from quorum.options import QuorumOptions
 from tests.clusterd.cli.conftest import Ctl

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from clusterd.admin.processes import service
 from clusterd.cli.cluster import damaged_files, host
 from clusterd.cli.context import CommandContext
-from clusterd.setup.processes import service
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.cli.conftest import Ctl
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin import audit
 from clusterd.cli.specs.pvecm import COMMANDS
 from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter, integer
 from clusterd.client import Client
@@ -21,7 +22,6 @@ from clusterd.pvecm import qdevice
 from clusterd.pvecm import status as status_command
 from clusterd.pvecm.__main__ import main
 from clusterd.pvecm.parse import parse
-from clusterd.setup import audit
 from tests.clusterd.conftest import ServedNode
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
 
@@ -330,7 +330,7 @@ def test_online_node_is_not_removed(pvecm: Pvecm):
 
 def test_delnode_lists_remaining_guests(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """Notes about the guests and references left behind go to stderr, because scripts parse stdout."""
-    from clusterd.setup import leave
+    from clusterd.admin import leave
 
     gone, left = {"id": 3, "name": "n3"}, leave.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
     monkeypatch.setattr(leave, "remove_node", lambda *_, **options: (gone, left))

@@ -9,10 +9,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from clusterd.admin.certificates import create_request
 from clusterd.admission.tokens import MAX_TTL, new_token
 from clusterd.qnetd import certificates
 from clusterd.qnetd.enrollment import MAX_TOKENS, EnrolledCluster, Tokens, key_digest
-from clusterd.setup.certificates import create_request
 
 
 @pytest.mark.parametrize("name", ["a", "a name of more than thirty characters, with spaces and an ü"])

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.admin.arbiter_enrollment import enroll
 from clusterd.client import ClientError, Denied, NotFound
 from clusterd.qnetd.connection import MAX_UNSENT
 from clusterd.qnetd.limits import MAX_STRANGERS
 from clusterd.qnetd.status_text import render
-from clusterd.setup.arbiter_enrollment import enroll
 from quorum.device.frames import encode_frame
 from quorum.device.types import Algorithm, TieBreaker
 from quorum.device.wire import Kind, Message, encode

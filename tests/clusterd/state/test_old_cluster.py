@@ -11,8 +11,8 @@ from cfs.io.discarded import FOLDER, list_discarded
 from cfs.log.disk_requests import AppendLog, ReplaceStore
 from cfs.log.records import START, Lineage
 from cfs.tree.entries import StateImage
+from clusterd.admin.guests import find_guests
 from clusterd.config.schema import ClusterConfig
-from clusterd.setup.guests import find_guests
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
 from tests.cfs.building import mkdir, put, records

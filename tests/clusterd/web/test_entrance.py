@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
-from clusterd.setup import certificates
-from clusterd.setup.https_client import HttpsClient, trust_fingerprint
+from clusterd.admin import certificates
+from clusterd.admin.https_client import HttpsClient, trust_fingerprint
 from clusterd.web import entrance, limits
 from clusterd.web.tls import Identity, report_unraisable
 from tests.clusterd.web.test_limits import exchange, served

@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import pytest
 
+from clusterd.admin import certificates
 from clusterd.admission.tokens import token_path
 from clusterd.client import Client
-from clusterd.setup import certificates
 from clusterd.web import invitations
 from clusterd.web.new_host.forms import find_invitation
 from tests.clusterd.conftest import ServedNode

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin import certificates
 from clusterd.client import Client
 from clusterd.host.tls import certificate_end
-from clusterd.setup import certificates
 from clusterd.web.metrics.exposition import gauge, write_metrics
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers

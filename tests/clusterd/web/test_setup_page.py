@@ -8,9 +8,9 @@ from typing import Any, cast
 import pytest
 from starlette.testclient import TestClient
 
+from clusterd.admin.host_requests import Create, Join, ListNetworks, Request
+from clusterd.admin.join_info import JoinInfo
 from clusterd.client import AsyncClient
-from clusterd.setup.host_requests import Create, Join, ListNetworks, Request
-from clusterd.setup.join_info import JoinInfo
 from clusterd.web.app import make_app
 from clusterd.web.changes import Changes
 from clusterd.web.new_host.forms import Invitation, find_invitation

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin import certificates
+from clusterd.admin.certificates import CertificatePair
 from clusterd.client import Failed
-from clusterd.setup import certificates
-from clusterd.setup.certificates import CertificatePair
 from clusterd.web.tls import Identity
 
 NOW = dt.datetime.now(dt.UTC)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.setup.processes.service import find_stuck_daemon
+from clusterd.admin.processes.service import find_stuck_daemon
 from tests.clusterd.qnetd.conftest import arbiter
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.setup.processes.install import PROGRAMS
+from clusterd.admin.processes.install import PROGRAMS
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.systemd_host import boot_systemd
 from tests.harness.units import PACKAGES, write_program

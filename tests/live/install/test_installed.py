@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.setup.processes.service import UNITS
+from clusterd.admin.processes.service import UNITS
 from tests.harness import corosync_peers
 from tests.harness.hosts import NamespaceHost, hosts, run_parallel
 from tests.harness.processes import ROOT

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.setup.processes.service import UNITS
+from clusterd.admin.processes.service import UNITS
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.units import PACKAGES, python_for_all_users, unit_command, write_program
 from tests.harness.waiting import wait_until

@@ -8,13 +8,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from clusterd.admin.backup import archive, encryption, saving
+from clusterd.admin.certificate_renewal import renew_certificates
 from clusterd.cli.cluster import backup as command
 from clusterd.client import Client
-from clusterd.setup.backup import archive, encryption, saving
-from clusterd.setup.certificate_renewal import renew_certificates
+from tests.clusterd.admin.test_backup import PRIVATE, PUBLIC
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.setup.test_backup import PRIVATE, PUBLIC
 
 
 @pytest.fixture

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.admin import certificate_renewal, certificates
+from clusterd.admin.join import JoinAttempt
 from clusterd.admission import tokens
 from clusterd.cli import steps
 from clusterd.client import Denied, Failed
 from clusterd.client.errors import from_wire
 from clusterd.control.errors import CodeRequired, describe
-from clusterd.setup import certificate_renewal, certificates
-from clusterd.setup.join import JoinAttempt
 from tests.clusterd.cli.conftest import Ctl, Run
 from tests.clusterd.conftest import ServedNode
 
@@ -65,7 +65,7 @@ def add(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def send(_: object) -> None:
         raise Failed("sent")
 
-    monkeypatch.setattr("clusterd.setup.https_client.find_port", lambda _, port: port)
+    monkeypatch.setattr("clusterd.admin.https_client.find_port", lambda _, port: port)
     monkeypatch.setattr(JoinAttempt, "contact_member", lambda self: send(sent.append(self._request.secret)))
     sent: list[str] = []
 
@@ -94,7 +94,7 @@ def test_the_code_follows_the_password_on_standard_input(add, monkeypatch: pytes
         raise from_wire(describe(CodeRequired("no code"), 1))
 
     monkeypatch.setattr(JoinAttempt, "contact_member", lambda _: "prod")
-    monkeypatch.setattr("clusterd.setup.https_client.HttpsClient.post", post)
+    monkeypatch.setattr("clusterd.admin.https_client.HttpsClient.post", post)
     assert "--code-file" in add("--password-file", "-", *TRUSTED, stdin=b"secret\n").err
     add("--password-file", "-", "--code-file", "-", *TRUSTED, stdin=b"secret\n081 804\n")
     assert "code" not in bodies[0], "an older member refuses the field"

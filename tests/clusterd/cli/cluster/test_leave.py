@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin import certificate_renewal, leave, quorum_device
 from clusterd.admission import tokens, totp
 from clusterd.admission.web_users import SALT
 from clusterd.client import Client, Failed, NotFound
@@ -17,7 +18,6 @@ from clusterd.control.errors import ConfigRefused
 from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING
 from clusterd.host import disk_probe
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS
-from clusterd.setup import certificate_renewal, leave, quorum_device
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode

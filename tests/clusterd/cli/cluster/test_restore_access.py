@@ -13,21 +13,21 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from clusterd.admin import certificates, discovery, storages
+from clusterd.admin.backup import archive, encryption, new_host, restored_tree, signing
+from clusterd.admin.backup.archive import Backup
+from clusterd.admin.certificate_renewal import renew_certificates
+from clusterd.admin.processes import service
 from clusterd.admission.web_users import SALT, ApiToken
 from clusterd.client import Client, Failed
 from clusterd.host import disk_probe
-from clusterd.setup import certificates, discovery, storages
-from clusterd.setup.backup import archive, encryption, new_host, restored_tree, signing
-from clusterd.setup.backup.archive import Backup
-from clusterd.setup.certificate_renewal import renew_certificates
-from clusterd.setup.processes import service
 from clusterd.state.node_paths import NodePaths
+from tests.clusterd.admin.test_backup import CONFIG, PRIVATE, PUBLIC
+from tests.clusterd.admin.test_backup_access import WITH_PASSPHRASE
+from tests.clusterd.admin.test_restore_host import set_addresses
 from tests.clusterd.cli.cluster.test_qdevice import credentials
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.setup.test_backup import CONFIG, PRIVATE, PUBLIC
-from tests.clusterd.setup.test_backup_access import WITH_PASSPHRASE
-from tests.clusterd.setup.test_restore_host import set_addresses
 
 TOKEN, USER = "priv/web/tokens/ci", "priv/web/users/anna"
 REVOKED = {TOKEN: ApiToken("00", "admin", "root", 0, None).encode(), USER: b'{"role": "viewer"}', "user.cfg": b"acl"}

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
+from clusterd.admin import own_certificate
+from clusterd.admin.certificates import CertificatePair
 from clusterd.admission.web_users import TOKEN_USES
 from clusterd.cli.files.restoring import exclusion_reason
 from clusterd.client import Client
 from clusterd.handlers.own_certificate_check import OwnCertificateCheck
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, load_own_certificate
-from clusterd.setup import own_certificate
-from clusterd.setup.certificates import CertificatePair
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers

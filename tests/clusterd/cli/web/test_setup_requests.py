@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin.host_requests import MAX_REQUEST
 from clusterd.cli.web import setup_requests
 from clusterd.cli.web.setup_requests import SetupRequests
-from clusterd.setup.host_requests import MAX_REQUEST
 
 TOKEN = "AS6L2VA5CBQDNPEDIVVJILZO7M.NV2ZDQ4YIJYROGP2"
 FAKE = """

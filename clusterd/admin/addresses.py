@@ -1,0 +1,95 @@
+"""Determines this host's address on each link, from the command line or by resolving the host name."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping
+
+from clusterd.admin.names import LinkAddress
+from clusterd.client import UsageError
+from clusterd.config.values import parse_ip
+from clusterd.host import resolver
+from clusterd.host.deadlines import look_up
+from clusterd.host.interfaces import InterfaceAddress, list_addresses
+
+DEFAULT_IP_VERSION = "ipv4-6"
+"""The `ip_version` of a new cluster. IPv4 is preferred for host names with addresses of both families."""
+
+
+def resolve_own_links(
+    given: Mapping[int, LinkAddress], name: str, ip_version: str = DEFAULT_IP_VERSION
+) -> dict[int, LinkAddress]:
+    """Return this node's links with IP addresses instead of host names. Raises UsageError.
+
+    If no link is given, link 0 uses the address that the node's name resolves to. The configuration stores IP
+    addresses, because a host name may later resolve to a different address.
+    """
+    if not given:
+        return {0: LinkAddress(default_address(name, ip_version))}
+    found = {link: one._replace(address=_own(link, one.address, ip_version)) for link, one in sorted(given.items())}
+    taken: dict[str, int] = {}
+    for link, one in found.items():
+        if one.address in taken:
+            raise UsageError(f"--link{link}: {one.address} is already used by link {taken[one.address]}")
+        taken[one.address] = link
+    return found
+
+
+def resolve_address(name: str, ip_version: str) -> str | None:
+    """Resolve a host name, or normalize an IP address. Return None if the name does not resolve."""
+    if (ip := parse_ip(name)) is not None:
+        return ip
+    try:
+        return resolver.choose_address(look_up(name), ip_version)
+    except OSError:
+        return None
+
+
+def _own(link: int, address: str, ip_version: str) -> str:
+    if missing := resolver.missing_interface(address):
+        raise UsageError(f"--link{link}: {address}: this host has no interface {missing}", _choice())
+    ip = resolve_address(address, ip_version)
+    if ip is None:
+        raise UsageError(f"--link{link}: {address} does not resolve on this host", "use an IP address instead")
+    named = "" if ip == address else f" (the address of {address})"
+    if not resolver.is_local(ip):
+        raise UsageError(f"--link{link}: {ip}{named} is not an address of this host", _choice(link))
+    if named and ipaddress.ip_address(ip.partition("%")[0]).is_loopback:
+        raise UsageError(
+            f"--link{link}: {ip}{named} is a loopback address, which other hosts cannot reach", _choice(link)
+        )
+    return ip
+
+
+def default_address(name: str, ip_version: str) -> str:
+    """Return the address that the host's name resolves to.
+
+    If the name does not resolve, return the host's only IPv4 address, or its only IPv6 address if it has no IPv4
+    address. Raises UsageError.
+    """
+    ip = resolve_address(name, ip_version)
+    if ip is None:
+        only = [one.ip for one in _usable() if ipaddress.ip_address(one.ip).version == 4] or [o.ip for o in _usable()]
+        if len(only) == 1:
+            return only[0]
+        raise UsageError(f"this host's name, {name}, does not resolve, and no address is given for link 0", _choice())
+    if ipaddress.ip_address(ip.partition("%")[0]).is_loopback:
+        text = f"this host's name, {name}, resolves to {ip}, a loopback address, which other hosts cannot reach"
+        raise UsageError(text, _choice())
+    if not resolver.is_local(ip):
+        text = f"this host's name, {name}, resolves to {ip}, which is not an address of this host"
+        raise UsageError(text, _choice())
+    return ip
+
+
+def _choice(link: int = 0) -> str:
+    """Return a hint that lists this host's usable addresses for a link."""
+    usable = _usable()
+    if not usable:
+        return "give this host an address that other hosts can reach"
+    listed = ", ".join(f"{one.ip} ({one.interface})" for one in usable[:6])
+    return f"add --link{link} with one of {listed}" if len(usable) > 1 else f"add --link{link} {usable[0].ip}"
+
+
+def _usable() -> list[InterfaceAddress]:
+    return [one for one in list_addresses() if one.usable]

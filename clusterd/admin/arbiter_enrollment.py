@@ -1,0 +1,206 @@
+"""Requests the cluster's certificate from an arbiter (clusterd-qnetd).
+
+The arbiter proves its identity first: by the fingerprint in the token, or by its certificate authority in the cluster's
+credentials. The cluster's new private key never leaves this host.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import socket
+import ssl
+import time
+from collections.abc import Iterator
+
+from clusterd.admin import certificates
+from clusterd.admin.https_client import connection_error, open_connection
+from clusterd.admission import tokens
+from clusterd.client import ClientError, Denied, Failed, UsageError
+from clusterd.host.tls import WRONG_TIME, client_context
+from quorum.device.credentials import SERVER_NAME, DeviceCredentials
+from quorum.device.frames import FrameSplitter
+from quorum.device.types import Stage
+from quorum.device.wire import KINDS, Kind, Message, Tls, decode, encode
+from transport.errors import WireError
+
+TIMEOUT = 20.0
+"""Seconds to wait for each answer. The arbiter may be a small computer, which starts a process to sign."""
+COPY_TOKEN = "copy the whole token from `clusterd-qnetd invite`, which runs on the arbiter's host"
+ENABLE_TLS = "remove `-s off` from the options of corosync-qnetd in /etc/default/corosync-qnetd, and restart it"
+
+
+def enroll(
+    host: str,
+    port: int,
+    cluster: str,
+    permission: str | DeviceCredentials,
+    nodes: frozenset[bytes],
+    former: bytes | None = None,
+) -> DeviceCredentials:
+    """Return new credentials for the cluster, with a new key that the arbiter has signed.
+
+    The arbiter accepts the previous key until a node uses the new one, or until a provisional one is confirmed.
+
+    permission: a token from `clusterd-qnetd invite`, or the cluster's current credentials.
+    nodes:      the public keys of the nodes that will have the new key.
+    former:     asks for a provisional key, which arbiters of version 0.3.0 do not have. It is the certificate of the
+                cluster of which this one is a restored copy, or b"".
+
+    Raises UsageError for an invalid token, Denied if the arbiter refuses the request or is not the expected one, and
+    Failed if it cannot be reached or does not answer properly.
+    """
+    key, request = certificates.create_request(cluster)
+    reply = _ask(host, port, cluster, permission, None if former is None else Stage.PROVISIONAL, request, former)
+    provisional = reply.stage == Stage.PROVISIONAL
+    credentials = DeviceCredentials(key, reply.certificate or b"", reply.authority or b"", nodes, provisional)
+    if not certificates.is_signed_by(credentials.certificate, credentials.authority):
+        hint = "check the log of clusterd-qnetd there"
+        raise Failed(f"{host}, port {port}: the arbiter returned an invalid certificate", hint)
+    return credentials
+
+
+def check_token(host: str, port: int, cluster: str, token: str, former: bytes) -> bool:
+    """Raise the error that `enroll` would raise, and change nothing. Return False if the arbiter cannot check this."""
+    return _ask(host, port, cluster, token, Stage.CHECK, b"", former).stage == Stage.CHECK
+
+
+def is_enrolled(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> bool:
+    """Return True if the arbiter accepts this key. Raises Failed if it cannot be reached."""
+    try:
+        if _ask(host, port, cluster, credentials, Stage.CHECK).stage == Stage.CHECK:
+            return True
+        with connect(host, port, cluster, credentials) as secured:  # 0.3.0 answers this only for an accepted key
+            secured.sendall(encode(Message(Kind.ECHO_REQUEST, seq=2)))
+            with contextlib.suppress(WireError, OSError):
+                _receive(secured, Kind.SERVER_ERROR)
+                return True
+    except Denied:
+        pass
+    return False
+
+
+def confirm(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> None:
+    """Make a provisional key the cluster's only one. This can be repeated. Raises Denied and Failed."""
+    _ask(host, port, cluster, credentials, Stage.CONFIRM)
+
+
+def _ask(
+    host: str,
+    port: int,
+    cluster: str,
+    permission: str | DeviceCredentials,
+    stage: Stage | None,
+    request: bytes = b"",
+    former: bytes | None = None,
+) -> Message:
+    """Send one request and return the reply. Raises the errors of `enroll`."""
+    if isinstance(permission, str) and not tokens.is_token(permission):
+        raise UsageError("invalid or incomplete token", COPY_TOKEN)
+    message = Message(Kind.ENROLL, seq=2, cluster=cluster, request=request, certificate=former or None, stage=stage)
+    with connect(host, port, cluster, permission) as secured:
+        if isinstance(permission, str):
+            _check_fingerprint(secured, permission, host)
+            message.token = permission.partition(".")[0].encode()
+        secured.sendall(encode(message))
+        reply = _receive(secured, Kind.ENROLL_REPLY)
+    if reply.refusal is not None:
+        raise _refusal(reply.refusal, host)
+    return reply
+
+
+def measure_clock(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> float:
+    """Return by how many seconds the arbiter's clock is ahead of this host's, accurate to half the round trip.
+
+    Raises Denied and Failed, as `enroll` does.
+    """
+    with connect(host, port, cluster, credentials) as secured:
+        sent = _wall_clock()
+        secured.sendall(encode(Message(Kind.ENROLL, seq=2, cluster=cluster, request=b"")))
+        reply = _receive(secured, Kind.ENROLL_REPLY)
+        return (reply.clock_ms or 0) / 1000 - (sent + _wall_clock()) / 2
+
+
+@contextlib.contextmanager
+def connect(host: str, port: int, cluster: str, permission: str | DeviceCredentials) -> Iterator[ssl.SSLSocket]:
+    """Open a TLS connection to the arbiter. With credentials, its certificate must be from their authority.
+
+    Raises Denied and Failed, also for errors within the `with` block.
+    """
+    where = f"{host}, port {port}"
+    try:
+        with open_connection(host, port) as connection:
+            connection.settimeout(TIMEOUT)
+            _start_tls(connection, cluster)
+            with _context(permission).wrap_socket(connection, server_hostname=SERVER_NAME) as secured:
+                yield secured
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_code in WRONG_TIME:
+            text = f"{where}: its certificate is not valid at this host's time ({error.verify_message})"
+            raise Failed(text, "check the clocks of both hosts") from None
+        hint = "create a token there with `clusterd-qnetd invite`, then run `clusterctl qdevice setup` with it"
+        raise Denied(f"{where}: this is not the arbiter that issued the cluster's certificate", hint) from None
+    except (WireError, ssl.SSLError) as error:
+        raise Failed(f"{where} does not answer like an arbiter: {error}", "check the address and the port") from None
+    except OSError as error:
+        raise connection_error(host, port, error, "clusterd-qnetd") from None
+
+
+def _wall_clock() -> float:
+    return time.time()
+
+
+def _start_tls(connection: socket.socket, cluster: str) -> None:
+    if _greet(connection, cluster) == Tls.UNSUPPORTED:
+        raise Failed("the arbiter does not offer TLS", ENABLE_TLS)
+    connection.sendall(encode(Message(Kind.STARTTLS, seq=2)))
+
+
+def requires_tls(host: str, port: int, cluster: str) -> bool:
+    """Return True if the arbiter says that it refuses clients without TLS."""
+    with contextlib.suppress(WireError, OSError, ClientError), open_connection(host, port) as connection:
+        return _greet(connection, cluster) == Tls.REQUIRED
+    return False
+
+
+def _greet(connection: socket.socket, cluster: str) -> Tls | None:
+    connection.sendall(encode(Message(Kind.PREINIT, seq=1, cluster=cluster)))
+    return _receive(connection, Kind.PREINIT_REPLY).tls
+
+
+def _receive(connection: socket.socket, expected: Kind) -> Message:
+    """Return the next message. Raises WireError if it is not of the expected kind, and OSError."""
+    frames, deadline = FrameSplitter(KINDS), time.monotonic() + TIMEOUT
+    while (frame := frames.next_frame()) is None:
+        connection.settimeout(max(0.001, deadline - time.monotonic()))  # the answer may arrive byte by byte
+        data = connection.recv(4096)
+        if not data:
+            raise WireError("the connection was closed")
+        frames.feed(data)
+    message = decode(frame)
+    if message.kind != expected:
+        raise WireError(f"{message.kind.name} instead of {expected.name}")
+    return message
+
+
+def _context(permission: str | DeviceCredentials) -> ssl.SSLContext:
+    if isinstance(permission, DeviceCredentials):
+        return client_context(permission.authority, permission.key + permission.certificate)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # the fingerprint is checked instead
+    return context
+
+
+def _check_fingerprint(secured: ssl.SSLSocket, token: str, host: str) -> None:
+    found = hashlib.sha256(secured.getpeercert(binary_form=True) or b"").hexdigest()
+    if tokens.fingerprint_part(found) != token.partition(".")[2]:
+        text = f"{host} is not the arbiter that created this token, or the connection is intercepted"
+        raise Denied(text, COPY_TOKEN)
+
+
+def _refusal(text: str, host: str) -> ClientError:
+    """Return the error for the arbiter's refusal, which has the reason in its first line and a hint in its second."""
+    reason, _, hint = text.partition("\n")
+    return Denied(f"{host}: {reason}", hint)

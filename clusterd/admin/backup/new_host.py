@@ -1,0 +1,259 @@
+"""Restores a cluster from a backup on a host that is not in a cluster. The host becomes the cluster's only node.
+
+The host takes the place of one of the old nodes. The ring's keys are new, and the store starts a history of its own.
+Nodes of the old cluster that still exist therefore cannot interfere; they can join the restored cluster again.
+The copy has no arbiter, and leaves the original's keys and guests alone (restored_tree.py).
+
+The files are written before the daemon starts, the configuration last. Until all steps are complete, an interrupted or
+failed restore is rolled back like an interrupted join (clusterd/admin/undo/).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shlex
+import shutil
+import socket
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from cfs.io import generations
+from cfs.log.disk_requests import ReplaceStore
+from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage, LogPosition
+from cfs.tree.entries import StateImage
+from clusterd.admin import addresses, create
+from clusterd.admin.backup import host_settings, restored_tree
+from clusterd.admin.backup.archive import Backup
+from clusterd.admin.join import find_address_near
+from clusterd.admin.names import LinkAddress
+from clusterd.admin.new_config import NewCluster
+from clusterd.admin.processes import service
+from clusterd.admin.processes.service import ReportStep, Started
+from clusterd.admin.undo import guard
+from clusterd.admin.undo.file_swap import FileSwap
+from clusterd.client import Conflict, Denied, Failed
+from clusterd.config import amend, authkey, device_section
+from clusterd.config.draft import ConfigDraft
+from clusterd.config.parser import ConfigError
+from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.config.version import increment_version
+from clusterd.host import disk_probe, resolver
+from clusterd.state.node_paths import NodePaths
+from quorum.device.types import DEFAULT_PORT
+from transport.errors import BadArgument
+from transport.ids import NO_RING, NodeId, RingId
+
+_SPARE_BYTES = 16 << 20  # for the log and the database's journal
+
+
+@dataclass(frozen=True, slots=True)
+class NewHost:
+    """The node that this host will be.
+
+    links:   link -> this host's address.
+    lost:    links of the old node for which this host has no address. They are removed.
+    config:  the new corosync.conf, without the node's public key.
+    omitted: the backup's settings that it lacks, because they could grant rights on this host.
+    """
+
+    id: NodeId
+    name: str
+    links: Mapping[int, str]
+    lost: tuple[int, ...]
+    config: bytes
+    omitted: tuple[str, ...]
+
+
+def old_nodes(backup: Backup) -> dict[str, NodeId]:
+    """Return the nodes in the backup's configuration: name -> id. Raises Failed."""
+    try:
+        sections = ConfigDraft(backup.config).sections("nodelist", "node")
+    except ConfigError as error:
+        raise Failed(f"the backup's configuration is invalid: {error.lines[0]}") from None
+    try:
+        found = {amend.last_value(one, "name"): int(amend.last_value(one, "nodeid", "0")) for one in sections}
+    except ValueError:
+        raise Failed("the backup's configuration is invalid: a node's id is not a number") from None
+    return {name or str(node): node for name, node in found.items()}
+
+
+def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> NewHost:
+    """Return the node that this host will be if it takes the place of the old node `name`.
+
+    given: the addresses from the command line. For other links, this host keeps the old address if it has it, or uses
+           its address in the same network.
+    Raises UsageError if no address is found, and Failed if the configuration is invalid.
+    """
+    try:
+        return _plan_host(backup, name, given)
+    except (BadArgument, ConfigError, KeyError, ValueError) as error:
+        raise Failed(f"the backup's configuration is invalid: {error!s:.200}", "nothing was changed") from None
+
+
+def _plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> NewHost:
+    draft, node = ConfigDraft(backup.config), old_nodes(backup)[name]
+    old = {one: {link: at[0] for link, at in links.items()} for one, links in amend.node_addresses(draft).items()}
+    found = {link: one.address for link, one in addresses.resolve_own_links(given, name).items()} if given else {}
+    for link, address in old[node].items():
+        if link not in found and resolver.is_local(address):
+            found[link] = address
+    for link in old[node]:
+        others = [links[link] for links in old.values() if link in links]
+        if link not in found and (near := find_address_near(others)) and near not in found.values():
+            found[link] = near
+    if not found:
+        found[0] = addresses.default_address(create.host_name(), addresses.DEFAULT_IP_VERSION)
+    for other in old:
+        if other != node:
+            amend.remove_node(draft, other)
+    for key in ("expected_votes", "two_node"):
+        amend.set_key(draft, f"quorum.{key}", None)
+    device_section.remove_device(draft)
+    amend.set_node(draft, node, "quorum_votes", "1")
+    lost = tuple(sorted(old[node].keys() - found.keys()))
+    for link in lost:
+        amend.remove_link(draft, link)
+    for link, address in found.items():
+        draft.set(amend.node_section(draft, node), f"ring{link}_addr", address)
+    text, omitted = host_settings.without_host_settings(draft)
+    return NewHost(node, name, dict(sorted(found.items())), lost, increment_version(text), omitted)
+
+
+class OldArbiter(NamedTuple):
+    """The arbiter in a backup.
+
+    command:        sets it up again.
+    signed_by_hand: its certificates need commands of its administrator, not a token.
+    heuristics:     the original had heuristics, which the command does not bring back.
+    """
+
+    host: str
+    command: str
+    signed_by_hand: bool
+    heuristics: bool
+
+
+def old_arbiter(backup: Backup) -> OldArbiter | None:
+    """Return the original's arbiter, or None if it had none."""
+    draft = ConfigDraft(backup.config)
+    keys = device_section.arbiter_keys(draft)
+    if not keys.get("host"):
+        return None
+    account = restored_tree.arbiter_account(backup)
+    by_hand = account is not None and account.signed_by_hand
+    words = ["clusterctl", "qdevice", "setup", keys["host"], *["--corosync"] * by_hand]
+    if keys.get("port", str(DEFAULT_PORT)) != str(DEFAULT_PORT):
+        words += ["--port", keys["port"]]
+    if keys.get("algorithm") == "lms":
+        words += ["--algorithm", "lms"]
+    if keys.get("tie_breaker") == "highest":  # a node id would name a node that is not there
+        words += ["--tie-breaker", "highest"]
+    return OldArbiter(keys["host"], shlex.join(words), by_hand, bool(draft.sections("quorum", "device", "heuristics")))
+
+
+def check_restore(place: NodePaths, backup: Backup, host: NewHost) -> StateImage:
+    """Try all that `restore_host` needs without changing anything, and return the tree. Raises ClientError."""
+    create.check_no_corosync_cluster(place)
+    config, image = _configuration(host, bytes(range(authkey.IDENTITY))), restored_tree.build_tree(backup)
+    if service.running_pid(place) is None:  # a running daemon has the ports itself
+        _check_ports(config, host)
+    size = 2 * sum(len(entry.data) for entry in image.entries.values()) + _SPARE_BYTES
+    for folder, needed in ((place.config.parent, len(config.text)), (place.state, size)):
+        existing = next(one for one in (folder, *folder.parents) if os.path.exists(one))  # noqa: PTH110  never raises
+        if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
+            raise Denied(f"cannot write {folder}", f"nothing was changed; make {existing} a writable directory")
+        if (free := shutil.disk_usage(existing).free) < needed:
+            text = f"{existing} has {free >> 20} MiB free, but the restore needs {(needed >> 20) + 1} MiB"
+            raise Failed(text, "nothing was changed; free some space")
+        disk_probe.time_writes(existing, 1)
+    return image
+
+
+def _configuration(host: NewHost, identity: bytes) -> ClusterConfig:
+    """Return the configuration for the node with this private key. Raises Failed."""
+    draft = ConfigDraft(host.config)
+    amend.set_node(draft, host.id, "identity", authkey.public_half(identity).hex())
+    try:
+        return load_config(draft.text, NodeSelector(id=host.id))
+    except ConfigError as error:
+        raise Failed(f"the restored configuration would be invalid: {error.lines[0]}", "nothing was changed") from None
+
+
+def _check_ports(config: ClusterConfig, host: NewHost) -> None:
+    """Raise Conflict if another program has the UDP port of a link."""
+    for link, address in host.links.items():
+        port = config.transport.links[link].port
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            try:
+                probe.bind((address, port))
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    hint = f"nothing was changed; find it with ss -lunp 'sport = :{port}', and stop it"
+                    raise Conflict(f"another program is using UDP port {port} of {address}", hint) from None
+
+
+def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost, report: ReportStep) -> Started:
+    """Replace this host's files with those of the backup, and start the cluster.
+
+    swap: this host's files, which this process must have locked.
+    If a step fails, everything is rolled back, and its error is raised.
+    """
+    image, identity = check_restore(place, backup, host), os.urandom(authkey.IDENTITY)
+    was_running = service.running_pid(place) is not None
+
+    def roll_back() -> None:
+        if swap.pending or was_running:
+            service.stop(place)
+            if swap.restore() and was_running:
+                service.start(place)
+
+    done = guard.clean_up_if_killed(roll_back)
+    try:
+        service.stop(place)
+        swap.move_old_files()
+        with place.owner_rights():
+            write_store(place, image, host.id)
+        place.write(place.authkey, os.urandom(authkey.NEW_KEY))
+        place.write(place.identity, identity)
+        place.write(place.config, _configuration(host, identity).text, 0o640)
+        report(f"wrote {len(image.entries)} files and directories, the configuration and new keys")
+        started = create.create_cluster(place, NewCluster(backup.cluster, host.name, {}, host.id), report)
+    except BaseException:
+        roll_back()
+        done()
+        report("everything was rolled back")
+        raise
+    if kept := swap.keep_new_files(f"before the cluster {backup.cluster} was restored"):
+        report(f"old files quarantined; to list them, run clusterctl fs discarded {kept}")
+    done()
+    return started
+
+
+def write_store(place: NodePaths, image: StateImage, me: NodeId) -> None:
+    """Write a store with a history of its own, of which this node is the only holder.
+
+    The tree is at log index 1, because a store that starts at index 0 could be rebuilt from its log alone.
+    """
+    ring = RingId(1, me, int.from_bytes(os.urandom(4), "big"))
+    epoch = EpochRecord(
+        ring_id=ring, parent=NO_RING, first_index=0, data_set=1, kind=EpochKind.MAJORITY, era=0, holders=(me,)
+    )
+    position = LogPosition(image.index, ring, os.urandom(32))
+    root = place.state / "store"
+    root.mkdir(mode=0o700, exist_ok=True)
+    request = ReplaceStore(
+        receipt=0,
+        image=image,
+        position=position,
+        lineage=Lineage((epoch,), DataSet(1, {me: 1})),
+        records=(),
+        commit_index=image.index,
+        quarantine=False,
+        reason="",
+        revisions=(0, 0),
+        entries=0,
+    )
+    generations.build(root, 1, request, None, None).close()
+    generations.activate(root, 1)

@@ -1,0 +1,105 @@
+"""Builds the tree of a restored cluster: the backup's files, without the authority of the original.
+
+The original may still be running. So the copy gets none of its keys, and its guests are held.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+
+from cfs.limits import Limits
+from cfs.tree.digest import make_entry
+from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
+from cfs.tree.guests import parse_guest_path
+from cfs.tree.tree import Tree
+from clusterd.admin import ssh_keys
+from clusterd.admin.backup.archive import ArbiterAccount, Backup
+from clusterd.admission import rate_limit, tokens, web_users
+from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.client import Failed
+from clusterd.config import held_guests
+from clusterd.handlers import certificate_paths
+from clusterd.host.ssh_copies import AUTHORIZED_KEYS
+from quorum.device import credentials
+from quorum.device.credentials import DeviceCredentials
+from transport.errors import BadArgument
+
+_OUTDATED = ("priv/lock", "priv/lease", tokens.FOLDER, rate_limit.OLD_FAILURES_PATH, JOINING_FOLDER, LEAVING_FOLDER)
+"""Locks, tokens and records of nodes that were joining or leaving. They concern processes that no longer exist."""
+_PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
+
+
+def is_key(path: str) -> bool:
+    """Return True for the keys with which the arbiter, browsers and Proxmox VE recognize a cluster or a node."""
+    node = path.split("/")[1] if path.startswith("nodes/") else ""
+    own = certificate_paths.certificate_path(node), certificate_paths.key_path(node)
+    return path in (
+        *own,
+        certificate_paths.AUTHORITY,
+        certificate_paths.AUTHORITY_KEY,
+        credentials.PATH,
+        web_users.SALT,
+        *_PROXMOX_TICKET_KEYS,
+    )
+
+
+def without_keys(backup: Backup) -> Backup:
+    """Return the backup without what a restored cluster does not use: the original's keys, tokens and locks."""
+    outdated = tuple(f"{path}/" for path in (*_OUTDATED, certificate_paths.RENAMING))
+    files = {path: one for path, one in backup.files.items() if not (is_key(path) or f"{path}/".startswith(outdated))}
+    return replace(backup, files=files, arbiter=arbiter_account(backup))
+
+
+def find_guests(paths: Iterable[str]) -> list[int]:
+    """Return the numbers of the guests whose files are among these paths."""
+    return sorted({guest.number for path in paths if (guest := parse_guest_path(path))})
+
+
+def arbiter_account(backup: Backup) -> ArbiterAccount | None:
+    """Return the original's certificate for its arbiter, or None if it is missing or damaged."""
+    with suppress(KeyError, ValueError):
+        found = DeviceCredentials.decode(backup.files[credentials.PATH].data)
+        return ArbiterAccount(found.certificate, not found.nodes)
+    return backup.arbiter
+
+
+def _without_root_keys(backup: Backup) -> bytes:
+    """Return the authorized SSH keys without those of the original's nodes, which would be root on the copy."""
+    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, AUTHORIZED_KEYS
+    return ssh_keys.remove_keys({path: backup.files[path].data}, nodes)[path]
+
+
+def build_tree(backup: Backup) -> StateImage:
+    """Return the tree. Raises Failed if the backup's files do not form one."""
+    entries: dict[str, Entry] = {}
+    for path, file in without_keys(backup).files.items():
+        if path.partition("/")[0] != certificate_paths.CONFIGURATION:
+            kind = DIRECTORY if file.directory else FILE
+            content = _without_root_keys(backup) if path == AUTHORIZED_KEYS else file.data
+            entries[path] = make_entry(
+                path, kind, content, revision=file.revision, created=file.inode, mtime=file.mtime, writer=file.writer
+            )
+    added: dict[str, bytes | None] = {}
+    if guests := find_guests(entries):
+        added |= dict.fromkeys({"ha", held_guests.FOLDER} - entries.keys())
+        added |= dict.fromkeys(map(held_guests.hold_path, guests), held_guests.TEXT)
+    if original := arbiter_account(backup):
+        added[credentials.FORMER_PATH] = original.certificate[: credentials.MAX_BYTES]
+    revision, mtime = backup.revision, int(backup.time * 1e9)
+    try:
+        for path, data in sorted(added.items()):
+            revision += 1
+            kind = DIRECTORY if data is None else FILE
+            entries[path] = make_entry(
+                path, kind, data or b"", revision=revision, created=revision, mtime=mtime, writer=0
+            )
+        Tree(revision, entries.values())
+        if len({entry.created for entry in entries.values()}) < len(entries):
+            raise ValueError("two files have the same inode")
+        limits = Limits(**backup.limits)
+        limits.check()
+    except (BadArgument, ValueError, TypeError) as error:
+        raise Failed(f"the backup is damaged: {error}", "nothing was changed; use another backup") from None
+    return StateImage(1, revision, limits, entries)

@@ -1,0 +1,59 @@
+"""Writes a backup to a file, and checks that a restore could use what the disk then contains."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from clusterd.admin.backup import archive, encryption, new_host, restored_tree
+from clusterd.admin.backup.archive import Backup
+from clusterd.client import ClientError, Failed
+from transport.io.files import write_durably
+
+
+def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: str, signing_key: bytes) -> int:
+    """Write an encrypted backup with mode 0600, and return its size in bytes. Raises OSError and Failed.
+
+    The file gets its name only after it has been read back, decrypted and unpacked.
+    """
+    data, decrypt = encryption.encrypt_for_check(archive.pack(backup, signing_key), keys, passphrase)
+    unchecked = target.with_name(f"{target.name}.unchecked")
+    try:
+        write_durably(unchecked, data)
+        stored = _read_from_disk(unchecked)
+        if stored != data:
+            raise Failed("the disk returns other data than was written")
+        found = archive.unpack(decrypt(stored))
+        if found != backup:
+            raise Failed("its content differs from the cluster's files")
+        new_host.old_nodes(found)
+        restored_tree.build_tree(found)
+        unchecked.replace(target)
+        _sync_folder(target.parent)  # before older backups are deleted
+    except ClientError as error:
+        text = f"{target}: the new backup is unusable, and was deleted: {error.message}"
+        raise Failed(text, "older backups were kept; check that disk, or back up to another one") from None
+    except OSError as error:  # it names a temporary file, or none
+        raise OSError(error.errno, error.strerror, str(target)) from None
+    finally:
+        for left in (unchecked, unchecked.with_name(f"{unchecked.name}.new")):
+            if os.path.lexists(left):
+                left.unlink()
+    return len(data)
+
+
+def _read_from_disk(path: Path) -> bytes:
+    """Return a synced file's content from the disk, not from the kernel's cache."""
+    with path.open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        return file.read()
+
+
+def _sync_folder(folder: Path) -> None:
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

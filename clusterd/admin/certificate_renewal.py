@@ -1,0 +1,241 @@
+"""Creates and renews the certificates in the tree, for `clusterctl updatecerts` and for the daemon.
+
+Each run reads the existing certificates, then creates the missing ones and renews those about to expire, in one
+transaction. A run can safely be repeated at any time and on any node. An interrupted run changes nothing.
+
+A removed node still has a copy of every private key in the tree. So if the current authority has signed a certificate
+for a node that is no longer listed, the authority and all certificates are replaced.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import Any
+
+from clusterd.admin import certificates
+from clusterd.admin.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
+from clusterd.admission import tokens, web_users
+from clusterd.client import Client, Conflict, NotFound
+from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
+from clusterd.host.deadlines import full_name
+
+_TRIES = 5
+"""Maximum number of attempts if other nodes change the certificates at the same time."""
+
+
+@dataclass(slots=True)
+class TreeCertificates:
+    """The certificates in the tree, and the nodes they belong to.
+
+    listed:   node name -> link addresses, for every node in the nodelist.
+    pairs:    node name -> certificate and key, including nodes that are no longer listed.
+    renaming: the old and new name of a node that is being renamed; otherwise empty.
+    """
+
+    me: str
+    cluster: str
+    listed: Mapping[str, list[str]]
+    authority: CertificatePair | None = None
+    pairs: dict[str, CertificatePair] = field(default_factory=dict)
+    renaming: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class RenewalPlan:
+    """The certificates to write.
+
+    authority: the new authority, or None to keep the current one.
+    pairs:     node name -> new certificate and key.
+    reasons:   for each new certificate, a phrase that describes it and gives the reason for creating it.
+    revoked:   True if the previous authority must no longer be trusted.
+    """
+
+    authority: CertificatePair | None = None
+    pairs: dict[str, CertificatePair] = field(default_factory=dict)
+    reasons: list[str] = field(default_factory=list)
+    revoked: bool = False
+
+
+def plan_renewal(
+    found: TreeCertificates, now: dt.datetime, domain: str = "", force: bool = False, replace: bool = False
+) -> RenewalPlan:
+    """Return the certificates to create or replace.
+
+    domain:  this host's domain, for its fully qualified name.
+    force:   renew this node's certificate even if it is valid.
+    replace: replace the authority even if it is valid.
+    """
+    made = RenewalPlan()
+    authority = found.authority
+    # While a node is being renamed, one of its two names is listed. After its removal, neither is.
+    renaming = found.renaming if found.renaming & found.listed.keys() else frozenset[str]()
+    strangers = [
+        name
+        for name, pair in sorted(found.pairs.items())
+        if name not in {*found.listed, *renaming}
+        and authority
+        and certificates.is_signed_by(pair.certificate, authority.certificate)
+    ]
+    if authority is None or not certificates.key_matches(authority):
+        authority, why = certificates.create_authority(found.cluster, now), "a certificate authority for the cluster"
+        made.revoked = replace or bool(strangers)
+    elif strangers or replace:
+        cause = f": {', '.join(strangers)} had the keys of the previous one" if strangers else ""
+        authority, why = certificates.create_authority(found.cluster, now), f"a new certificate authority{cause}"
+        made.revoked = True
+    elif certificates.days_left(authority.certificate, now) < NODE_DAYS + RENEW_DAYS:
+        authority = certificates.renew_authority(authority, now)
+        why = f"a renewed certificate for the authority, valid for {CA_DAYS // 365} years"
+    else:
+        why = ""
+    if why:
+        made.authority = authority
+        made.reasons.append(why)
+    for name, addresses in sorted(found.listed.items()):
+        mine = name == found.me
+        names = {name, "localhost", "127.0.0.1", "::1", *map(certificates.normalize_name, addresses)}
+        if mine and domain:
+            names.add(f"{name}.{domain}")
+        has = found.pairs.get(name)
+        reason = _wanting(has, authority, names, now)
+        if mine and force and not reason:
+            reason = "requested"
+        if reason and (mine or _present(has, found.authority)):
+            kept = set() if mine or has is None else certificates.names_of(has.certificate)
+            made.pairs[name] = certificates.create_node_certificate(authority, name, names | kept, now)
+            made.reasons.append(f"a certificate for {name}: {reason}" if has else f"a certificate for {name}")
+    return made
+
+
+def _present(has: CertificatePair | None, authority: CertificatePair | None) -> bool:
+    """Return True if another node has a certificate that this node may renew.
+
+    A node without a certificate creates its own after joining, because other nodes cannot determine its fully qualified
+    name. Certificates from an earlier membership do not count.
+
+    authority: the cluster's authority before this run.
+    """
+    if has is None:
+        return False
+    if authority is None or not certificates.key_matches(authority):
+        return True
+    return certificates.is_signed_by(has.certificate, authority.certificate)
+
+
+def _wanting(has: CertificatePair | None, authority: CertificatePair, names: set[str], now: dt.datetime) -> str:
+    """Return why a node needs a new certificate, or "" if it does not."""
+    if has is None:
+        return "it had none"
+    if not certificates.key_matches(has):
+        return "the key did not match the certificate"
+    if not certificates.is_signed_by(has.certificate, authority.certificate):
+        return "the old one was not signed by the cluster's authority"
+    left = certificates.days_left(has.certificate, now)
+    if left < RENEW_DAYS:
+        return f"the old one would have expired in {left:.0f} days"
+    missing = sorted(names - certificates.names_of(has.certificate))
+    return f"the old one was not valid for {', '.join(missing)}" if missing else ""
+
+
+def renew_certificates(client: Client, force: bool = False, replace: bool = False, dry_run: bool = False) -> list[str]:
+    """Create all certificates that are needed, and return a phrase describing each one.
+
+    force, replace: see `plan_renewal`.
+    dry_run:        return the phrases without creating anything.
+    Raises the same errors as a write to the tree.
+    """
+    for _ in range(_TRIES):
+        found, revisions = read_certificates(client)
+        made = plan_renewal(found, dt.datetime.now(dt.UTC), _domain(), force, replace)
+        if not made.reasons or dry_run:
+            return made.reasons
+        steps = transaction_steps(made)
+        if made.revoked:
+            _remove_obstacles(client, steps)
+        try:
+            client.transaction(steps, revisions)
+        except Conflict:  # another node changed them at the same time
+            continue
+        return made.reasons
+    raise Conflict("other nodes keep changing the certificates", "run the command again")
+
+
+def _remove_obstacles(client: Client, steps: list[dict[str, Any]]) -> None:
+    """Delete directories where the steps need a file, and files where they need a directory.
+
+    A removed node could have put them there, so that the keys which it knows are never replaced.
+    """
+    needed = {step["path"]: "file" for step in steps if step["op"] == "put"}
+    for path in (step["path"] for step in steps if step["op"] == "mkdir"):
+        needed |= dict.fromkeys(accumulate(path.split("/"), lambda above, name: f"{above}/{name}"), "dir")
+    for path, kind in sorted(needed.items()):
+        with suppress(NotFound):
+            if client.stat(path)["type"] != kind:
+                client.remove(path, recursive=True)
+
+
+def read_certificates(client: Client) -> tuple[TreeCertificates, dict[str, int]]:
+    """Return the certificates in the tree, and the revision of each of their files (0 if a file does not exist)."""
+    status = client.status()
+    listed = {node["name"]: node["addresses"] for node in status["nodes"]}
+    there = {entry["path"].rpartition("/")[2] for entry in _entries(client, "nodes")}
+    names = sorted(there | listed.keys())
+    paths = [
+        RENAMING,
+        AUTHORITY,
+        AUTHORITY_KEY,
+        *(path(name) for name in names for path in (certificate_path, key_path)),
+    ]
+    revisions: dict[str, int] = {}
+    data: dict[str, bytes] = {}
+    for at in range(0, len(paths), 100):
+        answer = client.files(paths[at : at + 100])
+        for file in answer["files"]:
+            revisions[file["path"]], data[file["path"]] = file["revision"], file["data"]
+        revisions |= dict.fromkeys(answer["missing"], 0)
+    found = TreeCertificates(
+        status["node"]["name"], status["cluster"]["name"], listed, _pair(data, AUTHORITY, AUTHORITY_KEY)
+    )
+    pairs = {name: _pair(data, certificate_path(name), key_path(name)) for name in names}
+    found.renaming = frozenset(data.get(RENAMING, b"").decode("utf-8", "replace").split())
+    revisions.pop(RENAMING)
+    found.pairs = {name: pair for name, pair in pairs.items() if pair is not None}
+    return found, revisions
+
+
+def _entries(client: Client, path: str) -> list[Any]:
+    try:
+        return list(client.ls(path)["entries"])
+    except NotFound:
+        return []
+
+
+def _pair(data: Mapping[str, bytes], certificate: str, key: str) -> CertificatePair | None:
+    return CertificatePair(data.get(certificate, b""), data.get(key, b"")) if certificate in data else None
+
+
+def transaction_steps(made: RenewalPlan) -> list[dict[str, Any]]:
+    """Return the steps of the transaction that carries out the plan."""
+    files: dict[str, bytes] = {}
+    if made.authority is not None:
+        files |= {AUTHORITY: made.authority.certificate, AUTHORITY_KEY: made.authority.key}
+    if made.revoked:  # a removed node could sign session tickets
+        files[web_users.SALT] = os.urandom(32).hex().encode() + b"\n"
+    for name, pair in made.pairs.items():
+        files |= {certificate_path(name): pair.certificate, key_path(name): pair.key}
+    directories = sorted({path.rpartition("/")[0] for path in files} - {""})
+    making: list[dict[str, Any]] = [{"op": "mkdir", "path": directory, "parents": True} for directory in directories]
+    if made.revoked:  # a removed node could use its old tokens to rejoin
+        making += [{"op": "mkdir", "path": tokens.FOLDER, "parents": True}]
+        making += [{"op": "rm", "path": tokens.FOLDER, "recursive": True}]
+    return [*making, *({"op": "put", "path": path, "data": data} for path, data in files.items())]
+
+
+def _domain() -> str:
+    """Return this host's domain, or "" if it has none."""
+    return full_name().partition(".")[2].removesuffix("localdomain")

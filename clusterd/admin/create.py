@@ -1,0 +1,199 @@
+"""Creates a cluster on this host: its files, its daemon and its certificates.
+
+corosync.conf is written last and atomically. Until then, no cluster exists, and a new attempt starts from the
+beginning. Afterwards the cluster exists, and each remaining step can be repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+
+from clusterd.admin import audit, certificate_renewal, guests, new_config
+from clusterd.admin.importing import old_config, programs
+from clusterd.admin.new_config import NewCluster
+from clusterd.admin.processes import service
+from clusterd.admin.processes.service import ReportStep, Started
+from clusterd.admission import password, totp
+from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
+from clusterd.config import authkey
+from clusterd.config.parser import ConfigError
+from clusterd.config.schema import ClusterConfig
+from clusterd.state import old_cluster
+from clusterd.state.config_files import read_config
+from clusterd.state.node_paths import NodePaths
+
+WRITABLE_TIMEOUT = 15.0
+"""Seconds within which the only node of a new cluster must accept writes."""
+
+
+def read_own_config(place: NodePaths) -> ClusterConfig | None:
+    """Return this host's configuration as its daemon reads it, or None if there is none.
+
+    Raises Conflict if the configuration is invalid.
+    """
+    try:
+        if not place.config.exists():
+            return None
+        return read_config(place.config, place.state, None, rights=place.owner_rights())
+    except ConfigError as error:
+        text = f"this host's configuration is invalid: {error.lines[0]}"
+        raise Conflict(text, "fix the file or move it away") from None
+
+
+def host_name() -> str:
+    """Return this host's name up to the first dot, which is also its node name."""
+    return os.uname().nodename.partition(".")[0]
+
+
+def node_names(place: NodePaths) -> set[str]:
+    """Return the names under which this host's own files may be stored: the host's name and the node's name.
+
+    Raises Conflict if the configuration is invalid.
+    """
+    found = read_own_config(place)
+    return {host_name()} if found is None else {host_name(), found.name_of(found.me)}
+
+
+def create_cluster(place: NodePaths, new: NewCluster, report: ReportStep) -> Started:
+    """Create the cluster, or complete an interrupted creation of the same cluster.
+
+    report: called only for steps that were necessary.
+    Raises Conflict if this host is already in another cluster. Also raises Denied, Failed and OSError.
+    """
+    found, alone = find_same_cluster(place, new.cluster), standalone_config(place)
+    was_running = found is not None and service.running_pid(place) is not None
+    if found is None:
+        check_no_corosync_cluster(place)
+        place.make_directories()
+        if alone is not None:
+            service.stop(place)
+        elif kept := old_cluster.quarantine_store(place, f"before the cluster {new.cluster} was created"):
+            report(f"old files quarantined; to list them, run clusterctl fs discarded {kept}")
+        _keys(place)
+        with place.owner_rights():
+            public = authkey.public_half(authkey.read_identity(place.identity))
+        version = 1 if alone is None else alone.config_version + 1
+        text = new_config.create_config(new, public, version)
+        place.write(place.config, text, 0o640)
+        report(f"wrote {place.config}, the cluster key and this node's private key")
+    started = service.start(place)
+    if not was_running:
+        log = "" if started.systemd else f", log: {place.state}/clusterd.log"
+        report(f"started clusterd, pid {started.pid}{log}")
+    with Client(place.socket, name="clusterctl") as client:
+        wait_until_writable(client, WRITABLE_TIMEOUT)
+        service.wait_for_companions(place)
+        if not was_running:
+            report("the cluster is quorate and writable")
+        if alone is not None:
+            report("the cluster now contains this host's files")
+            _report_leftovers(place, new.node, report)
+        make_node_directories(client, new.node)
+        for reason in certificate_renewal.renew_certificates(client, replace=alone is not None):
+            report(f"created {reason}")
+        if new.password and set_password(client, new.password):
+            report("set the password for adding nodes")
+        if found is None:
+            audit.log(client, f"cluster {new.cluster} created on {new.node}")
+    return started
+
+
+def check_no_corosync_cluster(place: NodePaths) -> None:
+    """Raise Conflict if corosync serves a cluster or Pacemaker here. clusterd would take its ports or stop it.
+
+    Debian's package starts corosync as a single node on loopback. That is not a cluster.
+    """
+    if not place.is_default or not programs.is_running(programs.COROSYNC):
+        return
+    hint = "run `clusterctl import` to move its cluster, or stop it first: systemctl stop"
+    if programs.is_running(programs.PACEMAKER):
+        raise Conflict("Pacemaker is running on corosync on this host", f"{hint} pacemaker corosync")
+    if not old_config.is_package_default():
+        raise Conflict("this host is in a running cluster of corosync", f"{hint} corosync")
+
+
+def _report_leftovers(place: NodePaths, node: str, report: ReportStep) -> None:
+    """Report guests of other nodes whose configurations this host has kept from a former cluster."""
+    if others := guests.find_guests(place, {node}).others:
+        text = f"these include guests from a former cluster: {guests.join_first(others)}"
+        report(f"{text}; to remove a node's files, run clusterctl fs rm -r nodes/NODE")
+
+
+def set_password(client: Client, new: str) -> bool:
+    """Set the password for adding nodes, and keep its second factor. Return False if it is already set."""
+    present, revision = b"", 0
+    with contextlib.suppress(NotFound):
+        found = client.cat(password.PATH)
+        present, revision = found["data"], found["revision"]
+        if password.was_checked(present) and password.matches(new, totp.password_part(present)):
+            return False
+    client.mkdir("priv", parents=True)
+    client.cas(password.PATH, totp.keep_factor(present, password.password_file(new)), revision)
+    return True
+
+
+def find_same_cluster(place: NodePaths, name: str) -> ClusterConfig | None:
+    """Return the configuration if this host is in the cluster with this name, or None if it is not in a cluster.
+
+    Raises Conflict if the host is in another cluster.
+    """
+    found = cluster_config(place)
+    if found is None or found.cluster_name == name:
+        return found
+    count = len(found.transport.nodes)
+    text = f"this host is already in a cluster: {found.cluster_name}, with {count} node{'s' * (count != 1)}"
+    raise Conflict(text, "run clusterctl leave first")
+
+
+def standalone_config(place: NodePaths) -> ClusterConfig | None:
+    """Return this host's configuration if the host is standalone, otherwise None.
+
+    A cluster created on a standalone host keeps the host's files and node id.
+    """
+    found = read_own_config(place)
+    return found if found is not None and found.standalone else None
+
+
+def cluster_config(place: NodePaths) -> ClusterConfig | None:
+    """Return this host's configuration if the host is in a cluster, otherwise None. Raises Conflict if the
+    configuration is invalid."""
+    found = read_own_config(place)
+    return None if found is None or found.standalone else found
+
+
+def _keys(place: NodePaths) -> None:
+    """Create the cluster key and this node's private key. Raises Failed if an existing key file is invalid.
+
+    Existing files are kept, because an administrator may have put them there.
+    """
+    made = (
+        (place.authkey, authkey.read_authkey, authkey.NEW_KEY),
+        (place.identity, authkey.read_identity, authkey.IDENTITY),
+    )
+    with place.owner_rights():
+        for path, read, size in made:
+            if not path.exists():
+                place.write(path, os.urandom(size))
+            try:
+                read(path)
+            except authkey.KeyFileError as error:
+                raise Failed(str(error), "fix the file or move it away") from None
+
+
+def make_node_directories(client: Client, node: str) -> None:
+    """Create the directories in the tree that other programs expect every node to have."""
+    parts = [
+        {"op": "mkdir", "path": f"nodes/{node}/{name}", "parents": True} for name in ("lxc", "priv", "qemu-server")
+    ]
+    client.transaction(parts)
+
+
+def wait_until_writable(client: Client, seconds: float) -> None:
+    """Wait until this node accepts writes. Raises NoQuorum with the reason if this takes too long."""
+    deadline = time.monotonic() + seconds
+    while not (status := client.status())["store"]["writable"]:
+        if time.monotonic() > deadline:
+            raise NoQuorum(f"the cluster is still read-only: {status['store']['reason'] or 'not quorate'}")
+        time.sleep(0.02)

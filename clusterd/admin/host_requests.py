@@ -1,0 +1,147 @@
+"""Defines the requests that the setup page sends to its root process (clusterd/cli/web/setup_page.py).
+
+The page runs without privileges and talks to the network. Therefore the root process accepts only these requests, and
+checks every field again before it becomes part of a command line. Each request and each answer is a line of JSON.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import Annotated, Literal
+
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter
+
+from clusterd.admin import join_info, names
+from clusterd.admission import tokens
+from transport.ids import MAX_LINKS
+
+MAX_REQUEST = 32 * 1024  # bytes
+_MAX_SECRET = 128  # characters, as on the command line
+
+
+def _ip(text: str) -> str:
+    ipaddress.ip_address(text)
+    if "," in text:  # in the scope of an IPv6 address, where it would start another setting of the link
+        raise ValueError("not an IP address")
+    return text
+
+
+def _member(text: str) -> str:
+    """Return an address or a string from `join-info` unchanged. Raises UsageError, which is a ValueError here."""
+    try:
+        join_info.decode(text)
+    except Exception as error:
+        raise ValueError(str(error)) from None
+    if text.startswith("-"):
+        raise ValueError("not an address")
+    return text
+
+
+def _secret(text: str) -> str:
+    if not text.isprintable():
+        raise ValueError("control characters are not allowed")
+    return text
+
+
+_Secret = Annotated[str, StringConstraints(max_length=_MAX_SECRET), AfterValidator(_secret)]
+_LinkNumber = Annotated[int, Field(ge=0, lt=MAX_LINKS)]
+
+
+class _Strict(BaseModel):
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+
+class OwnLink(_Strict):
+    """This host's address on a link."""
+
+    address: Annotated[str, StringConstraints(max_length=100), AfterValidator(_ip)]
+    priority: Annotated[int, Field(ge=0, le=255)] | None = None
+
+
+class _Change(_Strict):
+    """A request that runs a command.
+
+    links:   link -> this host's address. If empty, the command chooses.
+    dry_run: only check, and change nothing.
+    """
+
+    links: Annotated[dict[_LinkNumber, OwnLink], Field(max_length=MAX_LINKS)] = {}
+    dry_run: bool = False
+
+    def _options(self) -> list[str]:
+        options = []
+        for link, own in sorted(self.links.items()):
+            priority = "" if own.priority is None else f",priority={own.priority}"
+            options += [f"--link{link}", f"{own.address}{priority}"]
+        return options
+
+
+class Create(_Change):
+    """Create a cluster with this host as its first node. password: for adding nodes; "" for none."""
+
+    kind: Literal["create"] = "create"
+    name: Annotated[str, AfterValidator(names.cluster_name)]
+    password: _Secret = Field("", repr=False)
+
+    @property
+    def input(self) -> str:
+        """The command's standard input."""
+        return f"{self.password}\n" if self.password else ""
+
+    def shown_words(self) -> list[str]:
+        """Return the arguments of `clusterctl` for a terminal, where it prompts for secrets."""
+        return ["create", self.name, *self._options()]
+
+    def words(self) -> list[str]:
+        """Return the arguments of `clusterctl`, which reads the secret from standard input."""
+        dry_run = ["--dry-run"] if self.dry_run else []
+        return [*self.shown_words(), *(["--password-file", "-"] if self.password else []), *dry_run]
+
+
+class Join(_Change):
+    """Add this host to a cluster.
+
+    member:      the address of a member, or the string from `clusterctl join-info`.
+    secret:      a join token, or the cluster's password.
+    code:        from the second factor of `admin`, for the password.
+    fingerprint: of the member's certificate. Tokens and the string contain it.
+    force:       join despite local guests and clock differences.
+    """
+
+    kind: Literal["join"] = "join"
+    member: Annotated[str, StringConstraints(max_length=8192), AfterValidator(_member)]
+    secret: _Secret = Field(repr=False, min_length=1)
+    code: Annotated[str, StringConstraints(pattern=r"^([0-9]{6})?$")] = Field("", repr=False)
+    fingerprint: Annotated[str, StringConstraints(pattern=r"^([0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){31})?$")] = ""
+    force: bool = False
+
+    @property
+    def input(self) -> str:
+        """The command's standard input."""
+        return f"{self.secret}\n{self.code}\n" if self.code else f"{self.secret}\n"
+
+    def shown_words(self) -> list[str]:
+        """See `Create.shown_words`."""
+        fingerprint = ["--fingerprint", self.fingerprint] if self.fingerprint else []
+        return ["add", self.member, *self._options(), *fingerprint, *(["--force"] if self.force else [])]
+
+    def words(self) -> list[str]:
+        """See `Create.words`."""
+        option = "--token-file" if tokens.is_token(self.secret.strip().upper()) else "--password-file"
+        code = ["--code-file", "-"] if self.code else []
+        return [*self.shown_words(), option, "-", *code, *(["--dry-run"] if self.dry_run else [])]
+
+
+class ListNetworks(_Strict):
+    """Measure this host's networks, and search them for clusters."""
+
+    kind: Literal["networks"] = "networks"
+
+
+Request = Create | Join | ListNetworks
+_READER: TypeAdapter[Request] = TypeAdapter(Annotated[Request, Field(discriminator="kind")])
+
+
+def read_request(line: bytes) -> Request:
+    """Parse a request. Raises pydantic's ValidationError."""
+    return _READER.validate_json(line)

@@ -1,0 +1,122 @@
+"""Changes this host's cluster stack together with those of all other nodes.
+
+Resources keep running meanwhile, but nothing manages them: Pacemaker is in maintenance mode, and the resource managers
+of Proxmox VE are stopped. lockstep.py explains why two clusters are never quorate over the same resources.
+
+Every step can be repeated. A killed command therefore continues where the host is, in either direction.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from typing import ClassVar
+
+from clusterd.admin.importing.lockstep import Lockstep, Stack, Stage
+from transport.ids import NodeId
+
+
+class Changeover(ABC):
+    """The order of all steps. The subclasses carry them out."""
+
+    target: ClassVar[Stack]
+
+    def __init__(self, lockstep: Lockstep) -> None:
+        self.lockstep = lockstep
+
+    def run(self) -> Iterator[list[NodeId]]:
+        """Carry out all steps on a checked host. Whenever nodes are missing, yield them.
+
+        Raises ClientError and OSError.
+        """
+        if not self.is_cleared():
+            yield from self._complete(Stage.READY)
+            self.compare()
+            self.begin()  # from here on, this host has been changed
+            self.release_resources()
+            yield from self._complete(Stage.RELEASED)
+            self.stop_managers()
+            yield from self._complete(Stage.UNMANAGED)
+            self.stop_stacks()
+            self.describe()
+            yield from self._complete(Stage.STOPPED)
+            self.prepare()
+            self.clear()
+        self.lockstep.stage = Stage.STOPPED  # nodes that continue later need this report
+        self.start_stack()
+        while missing := self.find_missing(quorate=True):
+            yield missing
+        self.start_managers()
+        while missing := self.lockstep.unfinished() or self.find_missing(quorate=False):
+            yield missing
+        while not self.resume_management():
+            yield []
+        self.finish()
+
+    def _complete(self, stage: Stage) -> Iterator[list[NodeId]]:
+        """Report that this node has completed a stage, and wait until all have."""
+        self.lockstep.stage = stage
+        while behind := self.lockstep.behind(stage):
+            yield behind
+
+    @abstractmethod
+    def is_cleared(self) -> bool:
+        """Return True if an earlier run has completed `clear` in this direction."""
+
+    @abstractmethod
+    def describe(self) -> None:
+        """Collect the facts that the other nodes need (Report.facts)."""
+
+    @abstractmethod
+    def compare(self) -> None:
+        """Compare the reports of all nodes. This is the last check.
+
+        Raises ClientError; then it does so on every node.
+        """
+
+    @abstractmethod
+    def begin(self) -> None:
+        """Record that this host is changing in this direction. This ends the effect of `clear` for the other one."""
+
+    @abstractmethod
+    def release_resources(self) -> None:
+        """Make sure that the resources keep running without the programs that manage them."""
+
+    @abstractmethod
+    def stop_managers(self) -> None:
+        """Stop the last programs that manage resources."""
+
+    @abstractmethod
+    def stop_stacks(self) -> None:
+        """Stop the cluster stack of this host, whichever it is, and prevent the old one from starting at boot."""
+
+    @abstractmethod
+    def prepare(self) -> None:
+        """Write the files for the new stack."""
+
+    @abstractmethod
+    def clear(self) -> None:
+        """Record that this host may start the new stack."""
+
+    @abstractmethod
+    def start_stack(self) -> None:
+        """Start the new stack. Do nothing if it is running."""
+
+    @abstractmethod
+    def find_missing(self, quorate: bool) -> list[NodeId]:
+        """Return the nodes for which this one has to wait.
+
+        quorate: wait only until this node is quorate, otherwise for all nodes.
+        """
+
+    @abstractmethod
+    def start_managers(self) -> None:
+        """Start the programs that manage resources."""
+
+    @abstractmethod
+    def resume_management(self) -> bool:
+        """Let these programs manage the resources again. Return False if they do not know all resources yet."""
+
+    @abstractmethod
+    def finish(self) -> None:
+        """Carry out the remaining steps, which no other node waits for."""

@@ -1,0 +1,236 @@
+"""Prepares a changeover of this host, and runs it together with the other nodes.
+
+A dry run and a run share `prepare` and `Changeover.compare`. They contain every check, and the run changes nothing
+before all nodes have passed both.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+from clusterd.admin import create
+from clusterd.admin.importing import channel, host_checks, old_config, progress, to_clusterd, to_corosync
+from clusterd.admin.importing.channel import Channel
+from clusterd.admin.importing.findings import Findings
+from clusterd.admin.importing.host_steps import HostChangeover, Reporter
+from clusterd.admin.importing.key_agreement import KeyAgreement
+from clusterd.admin.importing.lockstep import NO_KEY, RUN, Lockstep, Stack
+from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
+from clusterd.config import authkey
+from clusterd.config.schema import ClusterConfig
+from clusterd.state.node_paths import NodePaths
+from transport.ids import NodeId
+from transport.io.files import write_durably
+
+CLUSTERD: Stack = "clusterd"
+COROSYNC: Stack = "corosync"
+_POLL = 0.05
+"""Seconds between two looks at the state that this node is waiting for."""
+_PATIENCE = 3.0
+"""Seconds to wait at one stage before the user is told why."""
+_DEADLINE = 900.0
+"""Seconds to wait at one stage. Pacemaker and the resource managers may take minutes to stop."""
+_TOGETHER = "nothing was changed; run the command on all nodes at the same time"
+_QUOTED = 300
+"""Characters of a problem that a dry run sends to the other nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """The nodes for which this one has to wait, by name.
+
+    absent:    those on which the command does not run, or only as a dry run.
+    opposed:   those on which it works in the other direction.
+    other_key: those whose reports are signed with another key.
+    silent:    those that may have failed after this host has begun.
+    quorum:    True if all nodes are present, but the cluster is not quorate yet.
+    """
+
+    nodes: tuple[str, ...]
+    absent: tuple[str, ...]
+    opposed: tuple[str, ...]
+    other_key: tuple[str, ...]
+    silent: tuple[str, ...]
+    quorum: bool
+
+
+def prepare(
+    place: NodePaths,
+    target: Stack,
+    without: Collection[str],
+    findings: Findings,
+    reporter: Reporter,
+    can_ask: bool = False,
+) -> tuple[HostChangeover, Channel] | None:
+    """Try everything that the changeover needs on this host, without changing anything.
+
+    Return the changeover and the connection to the other nodes, or None if a problem prevents even that. All problems
+    are added to `findings`. Raises Conflict if there is no such cluster, and UsageError.
+
+    without: names of nodes that are switched off.
+    can_ask: True if an operator can compare a fingerprint. Then a cluster without a key is left to `agree_on_key`.
+    """
+    present, last = _read_state(place, target)
+    cleared = last is not None and last.target == target and last.cleared
+    source = old_config.CONFIG if present is None else old_config.ORIGINAL
+    if not source.exists():
+        hint = "copy it from another node" if present else "to create a cluster, run clusterctl create NAME"
+        raise Conflict(f"corosync's configuration is missing: {source} does not exist", hint)
+    config, secret = present, None
+    if present is None:
+        config = old_config.try_conversion(source.read_bytes(), {}, findings)
+        if target == COROSYNC:  # the conversions are those of the import
+            findings.conversions, findings.warnings = [], []
+    is_new = target == CLUSTERD and present is None and (last is None or last.finished)
+    with findings.attempt():
+        if is_new and (can_ask or (config is not None and len(config.votes) == 1)) and old_config.needs_new_key(source):
+            secret = NO_KEY
+            findings.warn(f"the cluster has no key, so the import will create {old_config.AUTHKEY} on all nodes")
+        else:
+            secret = old_config.read_key(source)
+    if not cleared:
+        host_checks.check_programs(findings)
+        (to_clusterd if target == CLUSTERD else to_corosync).check_host(place, findings)
+    if config is None:
+        return None
+    absent = _find_absent(config, without)
+    if absent and target == CLUSTERD and not cleared:
+        raise Conflict("all nodes must take part in the import", "start the missing ones, or go back with --undo")
+    addresses = channel.find_addresses(config)
+    own = addresses.pop(config.me)
+    peers = {node: list(found.values()) for node, found in addresses.items() if node not in absent}
+    lockstep = Lockstep(config.me, peers, secret or NO_KEY, target, os.urandom(RUN // 2).hex())
+    kind = to_clusterd.ToClusterd if target == CLUSTERD else to_corosync.ToCorosync
+    with findings.attempt():
+        changeover = kind(place, lockstep, config, own, absent, reporter)
+        if not cleared:
+            changeover.check(findings)
+        changeover.describe()
+        reports = Channel(config, peers)
+        return None if secret is None else (changeover, reports)
+    return None
+
+
+def _read_state(place: NodePaths, target: Stack) -> tuple[ClusterConfig | None, progress.Progress | None]:
+    """Return clusterd's configuration and the last changeover. Raises Conflict if this host cannot change its stack."""
+    last, present = progress.read(place), create.cluster_config(place)
+    if present is not None and (last is None or (last.finished and last.target == COROSYNC)):
+        text = f"this host is in the cluster {present.cluster_name}, but was not imported"
+        raise Conflict(text, "nothing was changed; remove this node before its cluster goes back to corosync")
+    with place.owner_rights():
+        # After this host's first report, the other nodes may have begun. They need this one to go back.
+        has_reported = place.identity.exists() and not place.config.exists()
+    if last is None and target == COROSYNC and not has_reported:
+        raise Conflict("this host's cluster was not imported", "nothing was changed")
+    return present, last
+
+
+def _find_absent(config: ClusterConfig, without: Collection[str]) -> set[NodeId]:
+    names = {node.name: node.id for node in config.transport.nodes.values()}
+    if unknown := sorted(set(without) - names.keys()):
+        raise UsageError(f"there is no node {unknown[0]}; the nodes are {', '.join(names)}")
+    if config.name_of(config.me) in without:
+        raise UsageError(f"{config.name_of(config.me)} is this node")
+    return {names[name] for name in without}
+
+
+def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, seconds: float) -> list[str]:
+    """Compare this node with those on which the command runs too, and return the names of the others.
+
+    The reports of a dry run complete no stage, so they let no other node begin. Problems are added to `findings`.
+    seconds: how long to wait for the other nodes. Ctrl-C ends the wait.
+    """
+    lockstep, deadline = changeover.lockstep, time.monotonic() + seconds
+    lockstep.add_facts(dry_run=True, problem="".join(one.located for one in findings.problems[:1])[:_QUOTED])
+    others = changeover.expected - {lockstep.me}
+    with reports.exchange_reports(lockstep), contextlib.suppress(KeyboardInterrupt):
+        while others - lockstep.reports.keys() - reports.other_key and time.monotonic() < deadline:
+            time.sleep(_POLL)
+    name = changeover.config.name_of
+    for node in sorted(reports.other_key - lockstep.reports.keys()):
+        differs = Conflict(f"{name(node)} has another key than this host", "copy one node's key to the others")
+        findings.refuse(differs if lockstep.has_key else _refuse_new_key(changeover, node))
+    for node, report in sorted(lockstep.reports.items()):
+        if report.facts.get("problem"):
+            findings.refuse(Failed(f"on {name(node)}: {report.facts['problem']}", "see the command's output there"))
+    lockstep.reports = {node: one for node, one in lockstep.reports.items() if one.target == lockstep.target}
+    changeover.find_differences(findings)
+    return [name(node) for node in sorted(others - lockstep.reports.keys())]
+
+
+def agree_on_key(
+    changeover: HostChangeover, reports: Channel, announce: Callable[[list[str]], None], compare: Callable[[str], None]
+) -> None:
+    """Give a cluster without a key one, together with the other nodes. Raises ClientError and OSError.
+
+    announce: receives the names of the nodes that have not answered, if this takes longer.
+    compare:  receives the fingerprint, and raises ClientError unless the operator has seen the same on all nodes.
+    """
+    lockstep, name = changeover.lockstep, changeover.config.name_of
+    others, since, known = changeover.expected - {lockstep.me}, time.monotonic(), None
+    agreement = KeyAgreement(lockstep.me, others, os.urandom(authkey.IDENTITY), os.urandom(authkey.NEW_KEY))
+    with reports.exchange_reports(lockstep, agreement):
+        while missing := agreement.missing():
+            if with_key := reports.other_key.intersection(missing):
+                raise _refuse_new_key(changeover, min(with_key))
+            names = [name(node) for node in missing]
+            if time.monotonic() - since > _DEADLINE:
+                raise Timeout(f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {', '.join(names)}", _TOGETHER)
+            if missing != known and time.monotonic() - since > _PATIENCE:
+                announce(names)
+                known = missing
+            time.sleep(_POLL)
+        key, fingerprint = agreement.result()
+        if others:
+            compare(fingerprint)
+    write_durably(old_config.AUTHKEY, key)
+    lockstep.set_secret(key)
+    changeover.report(f"created {old_config.AUTHKEY}")
+
+
+def _refuse_new_key(changeover: HostChangeover, node: NodeId) -> Conflict:
+    """Return the error for a node that has a key, which this host lacks."""
+    address = next(iter(changeover.config.transport.nodes[node].addresses.values()))
+    copy = old_config.describe_copy(old_config.AUTHKEY, f"[{address}]" if ":" in address else address)
+    text = f"{changeover.config.name_of(node)} has {old_config.AUTHKEY}, but this host does not"
+    return Conflict(text, f"{copy}; or end the command there, delete that file, and run the command on all nodes")
+
+
+def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waiting], None]) -> None:
+    """Run the changeover to its end. Raises ClientError and OSError.
+
+    announce: called when this takes longer, and whenever the reason changes.
+    """
+    lockstep, name = changeover.lockstep, changeover.config.name_of
+    stage, since, known = lockstep.stage, time.monotonic(), None
+    assert lockstep.has_key
+    changeover.commit_facts()
+    with reports.exchange_reports(lockstep):
+        for missing in changeover.run():
+            time.sleep(_POLL)
+            if lockstep.stage != stage:
+                stage, since, known = lockstep.stage, time.monotonic(), None
+            running = {node for node, report in lockstep.reports.items() if not report.facts.get("dry_run")}
+            running -= reports.find_silent(_PATIENCE)
+            absent = tuple(name(node) for node in missing if node != lockstep.me and node not in running)
+            waiting = Waiting(
+                tuple(map(name, missing)),
+                absent,
+                tuple(name(node) for node in lockstep.opposed() if node in running),
+                tuple(name(node) for node in missing if node in reports.other_key and node not in running),
+                absent if absent and changeover.begun else (),
+                missing == [lockstep.me],
+            )
+            if waiting != known and time.monotonic() - since > _PATIENCE:
+                announce(waiting)
+                known = waiting
+            if time.monotonic() - since > _DEADLINE:
+                awaited = "quorum" if waiting.quorum else ", ".join(waiting.nodes) or "Pacemaker"
+                text = f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {awaited}"
+                if changeover.begun:
+                    raise OutcomeUnknown(text, progress.describe_incomplete(lockstep.target))
+                raise Timeout(text, _TOGETHER)

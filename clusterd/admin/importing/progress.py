@@ -1,0 +1,63 @@
+"""Records how far this host is with a change of the cluster stack, so that an interrupted change can be resumed."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+
+from clusterd.admin.importing.lockstep import Stack
+from clusterd.client import Failed
+from clusterd.state.node_paths import NodePaths
+from transport.io import spare_files
+
+NAME = "import"
+COMMANDS = {"clusterd": "clusterctl import", "corosync": "clusterctl import --undo"}
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The last change that began on this host.
+
+    target:      the stack that the host changes to.
+    cleared:     True once all nodes have stopped the other stack, so that this one may start.
+    finished:    True once the resources are managed again.
+    managers:    the units of the programs that managed resources and must be started again.
+    maintenance: True if Pacemaker was in maintenance mode before, so that it must stay in it.
+    unmanaged:   the number of nodes on which Pacemaker did not run, so that it must not wait for them.
+    """
+
+    target: Stack
+    cleared: bool = False
+    finished: bool = False
+    managers: tuple[str, ...] = ()
+    maintenance: bool = False
+    unmanaged: int = 0
+
+
+def read(place: NodePaths) -> Progress | None:
+    """Return the record, or None if this host has never changed its stack. Raises Failed and OSError."""
+    path = place.state / NAME
+    with place.owner_rights():
+        raw = spare_files.read_intact(path, spare_files.is_json)
+        if raw is None and path.exists():
+            raise Failed(f"{path} is damaged and has no usable copy", "copy it from another node, or delete it")
+    if raw is None:
+        return None
+    fields = json.loads(raw)
+    return Progress(**{**fields, "managers": tuple(fields["managers"])})
+
+
+def write(place: NodePaths, progress: Progress) -> None:
+    """Store the record durably. Raises OSError."""
+    fields = asdict(progress)
+    if progress.finished or not progress.unmanaged:  # version 0.3.0 refuses this field
+        del fields["unmanaged"]
+    with place.owner_rights():
+        spare_files.write_both(place.state / NAME, json.dumps(fields).encode())
+
+
+def describe_incomplete(target: Stack) -> str:
+    """Return how to continue or reverse an interrupted change."""
+    back = COMMANDS["corosync" if target == "clusterd" else "clusterd"]
+    text = f"to continue, run `{COMMANDS[target]}` on all nodes; to go back, run `{back}` on all nodes"
+    return f"the change to {target} is incomplete: {text}"

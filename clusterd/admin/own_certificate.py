@@ -1,0 +1,165 @@
+"""Installs, describes and removes the certificates that administrators obtain for nodes from other authorities.
+
+They are stored under the names that Proxmox VE uses. Nothing else in clusterd creates or replaces these files.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+from contextlib import suppress
+from itertools import pairwise
+from typing import TypedDict
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
+
+from clusterd.admin import certificates
+from clusterd.admin.certificates import CertificatePair
+from clusterd.client import Client, NotFound, UsageError
+from clusterd.handlers.certificate_paths import certificate_path, own_certificate_path, own_key_path
+from clusterd.host.own_certificate import UnusableError, covers, load_own_certificate
+
+_UNCHANGED = "nothing was changed"
+
+
+class Description(TypedDict):
+    """A certificate. names: its host names and IP addresses. start, end: Unix times."""
+
+    names: list[str]
+    issuer: str
+    start: float
+    end: float
+    fingerprint: str
+
+
+class NodeCertificates(TypedDict):
+    """The certificates of a node; None for one that is missing or cannot be parsed.
+
+    problem: what `status` reports about the own certificate, or None.
+    """
+
+    node: str
+    own: Description | None
+    cluster: Description | None
+    problem: str | None
+
+
+def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:
+    """Return what is to be stored: only the certificates of `chain`, which every viewer may read, and only the key.
+
+    Raises UsageError unless the web service can use them now.
+    """
+    try:
+        found = x509.load_pem_x509_certificates(chain)
+    except ValueError:
+        raise UsageError(
+            "CHAIN contains no certificate in PEM format", "name the certificate first, then the key"
+        ) from None
+    try:
+        private = load_pem_private_key(key, None)
+    except TypeError:
+        raise UsageError("the key is protected by a passphrase", "remove it: openssl pkey -in KEY -out NEW") from None
+    except (ValueError, UnsupportedAlgorithm):
+        raise UsageError("KEY contains no private key in PEM format", _UNCHANGED) from None
+    pair = CertificatePair(
+        b"".join(one.public_bytes(Encoding.PEM) for one in found),
+        private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
+    )
+    _check_chain(found)
+    try:
+        load_own_certificate(pair.certificate, pair.key)
+    except UnusableError as error:
+        raise UsageError(f"the certificate cannot be used: {error}", _UNCHANGED) from None
+    if found[0].not_valid_after_utc <= now:
+        raise UsageError(f"the certificate expired on {found[0].not_valid_after_utc:%Y-%m-%d}", "renew it first")
+    return pair
+
+
+def _check_chain(chain: list[x509.Certificate]) -> None:
+    """Raise UsageError unless each certificate is followed by the one that has signed it."""
+    for signed, signer in pairwise(chain):
+        try:
+            signed.verify_directly_issued_by(signer)
+        except UnsupportedAlgorithm:
+            continue  # the clients judge it
+        except (ValueError, TypeError, InvalidSignature):
+            text = f"the chain is broken: {_name(signer.subject)} has not signed {_name(signed.subject)}"
+            raise UsageError(text, "put the node's certificate first, and each signer after it") from None
+
+
+def find_warnings(pair: CertificatePair, node: str, now: dt.datetime) -> list[str]:
+    """Return what may surprise the administrator about a pair from `parse_pair`."""
+    own, chain = load_own_certificate(pair.certificate, pair.key), x509.load_pem_x509_certificates(pair.certificate)
+    found = []
+    domains = {name.partition(".")[2] for name in own.names}
+    if not any(covers(own.names, name) for name in (node, *(f"{node}.{domain}" for domain in domains))):
+        found.append(f"none of its names looks like {node}; only clients that use one of them get this certificate")
+    if addresses := sorted({name.lower() for name in certificates.names_of(pair.certificate)} - own.names):
+        found.append(f"clients that use an IP address, even {addresses[0]}, get the cluster's certificate")
+    if own.start > now.timestamp():
+        found.append(f"it is not valid before {chain[0].not_valid_before_utc:%Y-%m-%d %H:%M} UTC")
+    if own.is_due(now.timestamp()):
+        found.append(f"it expires soon, on {chain[0].not_valid_after_utc:%Y-%m-%d}")
+    found += [f"{_name(one.subject)} in its chain has expired" for one in chain[1:] if one.not_valid_after_utc <= now]
+    if len(chain) == 1 and chain[0].issuer != chain[0].subject:
+        found.append(f"it has no chain, so clients must know {_name(chain[0].issuer)}; with certbot, use fullchain.pem")
+    return found
+
+
+def install(client: Client, node: str, pair: CertificatePair, dry_run: bool = False) -> bool:
+    """Store both files in one transaction. Return False if they are there already. Raises the errors of a write."""
+    wanted = {own_certificate_path(node): pair.certificate, own_key_path(node): pair.key}
+    if _read(client, *wanted) == wanted:
+        return False
+    if not dry_run:
+        writes = [{"op": "put", "path": path, "data": data} for path, data in wanted.items()]
+        client.transaction([{"op": "mkdir", "path": f"nodes/{node}", "parents": True}, *writes])
+    return True
+
+
+def remove(client: Client, node: str, dry_run: bool = False) -> bool:
+    """Remove both files in one transaction. Return False if there are none. Raises the errors of a write."""
+    present = _read(client, own_certificate_path(node), own_key_path(node))
+    if present and not dry_run:
+        client.transaction([{"op": "rm", "path": path} for path in present])
+    return bool(present)
+
+
+def remove_others(client: Client, node: str) -> None:
+    """Remove the own certificates of all nodes but one, from the tree of a host that has left their cluster."""
+    with suppress(NotFound):
+        for entry in client.ls("nodes")["entries"]:
+            if entry["type"] == "dir" and (other := entry["path"].rpartition("/")[2]) != node:
+                remove(client, other)
+
+
+def describe_node(client: Client, node: str, problem: str | None) -> NodeCertificates:
+    """Describe the certificates of a node. No key is read, so viewers may do this."""
+    files = _read(client, own_certificate_path(node), certificate_path(node))
+    own, cluster = (describe(files.get(path(node), b"")) for path in (own_certificate_path, certificate_path))
+    return {"node": node, "own": own, "cluster": cluster, "problem": problem}
+
+
+def describe(chain: bytes) -> Description | None:
+    """Describe the first certificate in PEM format. Return None if there is none."""
+    try:
+        first = x509.load_pem_x509_certificate(chain)
+        return {
+            "names": sorted(certificates.names_of(chain)),
+            "issuer": _name(first.issuer),
+            "start": first.not_valid_before_utc.timestamp(),
+            "end": first.not_valid_after_utc.timestamp(),
+            "fingerprint": certificates.fingerprint(chain),
+        }
+    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension):
+        return None
+
+
+def _read(client: Client, *paths: str) -> dict[str, bytes]:
+    return {file["path"]: file["data"] for file in client.files(list(paths))["files"]}
+
+
+def _name(name: x509.Name) -> str:
+    common = name.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    return (str(common[0].value) if common else name.rfc4514_string())[:100]

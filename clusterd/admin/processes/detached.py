@@ -1,0 +1,138 @@
+"""Runs a node's processes without systemd.
+
+Each process has its own session. The file `NAME.run` next to the local socket stores the process's id and its start
+time, because process ids are reused. The directory belongs to the daemon's user, so that user could replace the file.
+Nothing restarts these processes after a crash or reboot.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from clusterd.admin.processes.program import module_environment
+from clusterd.client import Failed
+from clusterd.host import kernel
+from clusterd.host.process_stat import start_time
+from clusterd.state.node_paths import NodePaths
+
+STOP_PATIENCE = 15.0
+"""Seconds within which a process must exit after SIGTERM."""
+_CAPABILITIES = "+sys_nice,+ipc_lock,+net_admin"
+_KEPT = ("PATH", "PYTHON", "LD_LIBRARY_PATH", "LANG", "LC_", "TZ", "TMPDIR", "CLUSTERD_")
+"""Prefixes of the environment variables that a service inherits.
+
+It runs as another user, who must not see secrets from the administrator's environment.
+"""
+
+
+def service_environment() -> dict[str, str]:
+    """Return the environment for a process that runs as another user."""
+    return {name: value for name, value in module_environment().items() if name.startswith(_KEPT)}
+
+
+def start_process(
+    place: NodePaths, name: str, command: list[str], user_and_group: tuple[int, int], powers: bool = False
+) -> subprocess.Popen[bytes]:
+    """Run a command as another user.
+
+    user_and_group: the ids of that user and its group.
+    powers:         grant the capabilities that the daemon has in its systemd unit.
+    """
+    if os.geteuid() == 0 and user_and_group[0] != 0:
+        keep = shutil.which("setpriv")
+        if keep is None:
+            raise Failed(f"cannot start {name} as its user: setpriv is missing", "install util-linux")
+        given = ["--inh-caps", _CAPABILITIES, "--ambient-caps", _CAPABILITIES] if powers else []
+        user = ["--reuid", str(user_and_group[0]), "--regid", str(user_and_group[1]), "--init-groups", *given]
+        command = [keep, *user, "--", *command]
+    with place.owner_rights():
+        log = os.open(log_path(place, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
+    with os.fdopen(log, "wb") as output:
+        process = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+            cwd="/",
+            env=service_environment(),
+            umask=0o027,
+        )
+    _file(place, name).unlink(missing_ok=True)
+    # A new file never belongs to the daemon's user if root runs this command.
+    run_file = os.open(_file(place, name), os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
+    with os.fdopen(run_file, "wb") as file:
+        file.write(json.dumps({"pid": process.pid, "start": start_time(process.pid)}).encode())
+    return process
+
+
+def log_path(place: NodePaths, name: str) -> Path:
+    return place.state / f"{name}.log"
+
+
+def is_running(place: NodePaths, name: str) -> bool:
+    """Return True if the process that `start_process` started is still running."""
+    return _pid(place, name) is not None
+
+
+def stop_process(place: NodePaths, name: str) -> None:
+    """Stop the process and wait until it has exited. Do nothing if it is not running. Raises Failed."""
+    pid = _pid(place, name)
+    if pid is not None:
+        terminate(pid, name, lambda: _pid(place, name) == pid)
+    _file(place, name).unlink(missing_ok=True)
+
+
+def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
+    """Send SIGTERM to a process and wait until it has exited. Raises Failed.
+
+    is_expected: returns True if `pid` is the process to stop. Called when the id can no longer be reused by another
+                 process.
+    """
+    try:
+        handle = kernel.open_process(pid)
+    except ProcessLookupError:
+        return
+    try:
+        if not is_expected():
+            return
+        kernel.send_signal(handle, signal.SIGTERM)
+        poll = select.poll()
+        poll.register(handle, select.POLLIN)
+        if not poll.poll(STOP_PATIENCE * 1000):
+            raise Failed(f"{name} (pid {pid}) did not exit within {STOP_PATIENCE:.0f} s", f"run kill -9 {pid}")
+    except (ProcessLookupError, FileNotFoundError):  # it has already exited
+        return
+    finally:
+        os.close(handle)
+
+
+def _pid(place: NodePaths, name: str) -> int | None:
+    try:
+        handle = os.open(_file(place, name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+        with os.fdopen(handle, "rb") as file:
+            writer = os.fstat(handle).st_uid
+            fields = json.loads(file.read(1000))
+        pid, began = int(fields["pid"]), fields["start"]
+        if writer not in (0, user_of(pid)):  # otherwise the daemon's user could make root kill any process
+            return None
+    except (OSError, ValueError, TypeError, LookupError):
+        return None
+    return pid if began is not None and start_time(pid) == began else None
+
+
+def user_of(pid: int) -> int:
+    """Return the user id of a process. Raises OSError."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("\nUid:")[2].split()[0])
+
+
+def _file(place: NodePaths, name: str) -> Path:
+    return Path(place.socket).parent / f"{name}.run"

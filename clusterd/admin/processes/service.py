@@ -1,0 +1,334 @@
+"""Starts and stops a node's processes, through systemd if their units are installed, otherwise directly."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import pwd
+import socket
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from clusterd.admin.processes import detached, mount_point, replaced_units
+from clusterd.admin.processes.program import module_command
+from clusterd.client import Client, ClientError, Failed, NoDaemon
+from clusterd.control import sockets
+from clusterd.control.server.credentials import WEB_USER, peer_of
+from clusterd.host import proxmox
+from clusterd.host.deadlines import systemctl as systemctl
+from clusterd.host.process_stat import read_stat
+from clusterd.state.node_paths import NodePaths
+
+ReportStep = Callable[[str], None]
+"""Called with one sentence for each completed step."""
+
+UNITS = ("clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall")
+MOUNT = Path("/etc/pve")
+START_PATIENCE = 30.0
+"""Seconds within which a started daemon must reply on its socket."""
+COMPANIONS_PATIENCE = 10.0
+"""Seconds to wait for the files in MOUNT and for the web service."""
+
+
+@dataclass(frozen=True, slots=True)
+class Started:
+    """The running processes of a node.
+
+    systemd: True if systemd manages the processes and restarts them.
+    pid:     process id of the daemon.
+    """
+
+    systemd: bool
+    pid: int
+
+
+def uses_systemd(place: NodePaths) -> bool:
+    """Return True if systemd manages this node's daemon."""
+    return place.is_default and os.geteuid() == 0 and has_systemd() and _has_unit("clusterd")
+
+
+def has_systemd() -> bool:
+    """Return True if systemd is the init process of this host."""
+    return Path("/run/systemd/system").is_dir()
+
+
+def start(place: NodePaths) -> Started:
+    """Start all processes of the node that are not yet running, and wait until the daemon replies.
+
+    Raises Denied, and Failed with the daemon's output.
+    """
+    if place.is_default and os.geteuid() == 0:
+        mount_point.protect(MOUNT)
+    if uses_systemd(place):
+        if replaced_units.is_wanted():
+            replaced_units.replace_units()  # now, because corosync uses the same ports
+        done = systemctl("enable", "--now", "clusterd.service")
+        if done.returncode:
+            raise Failed(f"systemd could not start clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+        # The cluster works without the other processes, and systemd restarts them if they fail.
+        _run_companion_jobs("enable", "--now")
+        replaced_units.start_enabled()
+        return Started(True, _wait_for_reply(place, lambda: None))
+    place.make_directories()  # a reboot deletes the socket's directory
+    if (pid := running_pid(place)) is None:
+        pid = _start_daemon(place)
+    if place.is_default:
+        _start_companions(place)
+    return Started(False, pid)
+
+
+def restart(place: NodePaths) -> Started:
+    """Restart all running processes of the node, and wait until the daemon replies. Raises Denied and Failed."""
+    if not uses_systemd(place):
+        stop(place)
+        return start(place)
+    done = systemctl("restart", "clusterd.service")
+    if done.returncode:
+        raise Failed(f"systemd could not restart clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+    pid = _wait_for_reply(place, lambda: None)
+    _run_companion_jobs("try-restart")
+    return Started(True, pid)
+
+
+def _run_companion_jobs(*command: str) -> None:
+    """Run systemctl for the services other than the daemon. Wait at most COMPANIONS_PATIENCE longer for the mount.
+
+    The mount is not ready before the tree is readable, and that may need the operator's next command.
+    """
+    mount, *others = (f"{unit}.service" for unit in UNITS[1:])
+    systemctl(*command, "--no-block", mount)
+    if others := [unit for unit in others if _has_unit(unit.removesuffix(".service"))]:
+        systemctl(*command, *others)
+    deadline = time.monotonic() + COMPANIONS_PATIENCE
+    while systemctl("show", "--value", "--property=Job", mount).stdout.strip() and time.monotonic() < deadline:
+        time.sleep(0.05)
+
+
+def _start_daemon(place: NodePaths) -> int:
+    log = detached.log_path(place, "clusterd")
+    with place.owner_rights():
+        before = log.stat().st_size if log.exists() else 0
+    files = ["--config", str(place.config), "--state", str(place.state), "--socket", place.socket]
+    process = detached.start_process(
+        place, "clusterd", [*module_command("clusterd"), *files], (place.uid, place.gid), powers=True
+    )
+
+    def read_exit() -> str | None:
+        if process.poll() is None:
+            return None
+        with place.owner_rights(), log.open("rb") as file:
+            file.seek(before)
+            output = file.read(65536).decode("utf-8", "replace").strip()
+        return output or f"exit status {process.returncode}"
+
+    return _wait_for_reply(place, read_exit)
+
+
+def _start_companions(place: NodePaths) -> None:
+    """Start the web service and, if this user and this host can mount file systems, the mount at /etc/pve."""
+    if os.geteuid() == 0 and Path("/dev/fuse").exists() and not detached.is_running(place, "clusterd-mount"):
+        command = [*module_command("clusterd.mount"), "--mount", str(MOUNT), "--socket", place.socket]
+        detached.start_process(place, "clusterd-mount", command, (0, 0))
+    if not detached.is_running(place, "clusterd-web"):
+        detached.start_process(
+            place, "clusterd-web", [*module_command("clusterd.web"), "--socket", place.socket], _web_user(place)
+        )
+
+
+def wait_for_companions(place: NodePaths) -> None:
+    """Wait until the tree is mounted and hosts can join through this node, because the next command may need this.
+
+    Only waits for processes that are running. If one of them fails, the cluster works without it, and its log contains
+    the reason.
+    """
+    from clusterd.mount import mounting
+
+    ready = {"clusterd-mount": lambda: mounting.mounted_type(MOUNT) is not None, "clusterd-web": _accepts_browsers}
+    deadline = time.monotonic() + COMPANIONS_PATIENCE
+    for name, is_ready in ready.items():
+        while detached.is_running(place, name) and not is_ready() and time.monotonic() < deadline:
+            time.sleep(0.02)
+
+
+def _accepts_browsers() -> bool:
+    try:
+        socket.create_connection(("127.0.0.1", proxmox.web_port()), 1.0).close()
+    except OSError:
+        return False
+    return True
+
+
+def _web_user(place: NodePaths) -> tuple[int, int]:
+    """Return the user and group ids of the web service, or those of the daemon if the web service's user does not
+    exist."""
+    try:
+        user = pwd.getpwnam(WEB_USER)
+    except KeyError:
+        return place.uid, place.gid
+    return user.pw_uid, user.pw_gid
+
+
+def stop(place: NodePaths, for_good: bool = False) -> None:
+    """Stop all processes of the node. The daemon leaves the ring before it exits. Do nothing if none is running.
+
+    for_good: also prevent them from starting at boot.
+    Raises Failed.
+    """
+    _stop(place, for_good)
+    if for_good and place.is_default:
+        mount_point.release(MOUNT)
+
+
+def stop_guests(place: NodePaths) -> None:
+    """Shut down this host's virtual machines, if it has any. Their service stops first, or it would restart some."""
+    if uses_systemd(place) and _has_unit("clusterd-guests"):
+        for unit in ("clusterd-guests", "clusterd-guest@*", "clusterd-guests-guard"):
+            systemctl("stop", f"{unit}.service")
+
+
+def _stop(place: NodePaths, for_good: bool) -> None:
+    if uses_systemd(place):
+        if for_good:
+            replaced_units.restore_units()
+        elif replaced := replaced_units.replaced_units():
+            systemctl("stop", *replaced)  # first the programs that use them, such as Pacemaker
+        units = [f"{unit}.service" for unit in reversed(UNITS) if _has_unit(unit)]
+        pid = _unit_pid()
+        done = systemctl(*(("disable", "--now") if for_good else ("stop",)), *units)
+        if done.returncode:
+            raise Failed(f"systemd could not stop clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+        if pid is not None and Path(f"/proc/{pid}").exists():  # systemd has given up on it
+            text = f"clusterd (pid {pid}) cannot be killed, probably because it waits for a disk"
+            raise Failed(text, "it exits when that disk responds; check the kernel log")
+        return
+    for name in reversed(UNITS):
+        detached.stop_process(place, name)
+    _stop_listener(place)
+
+
+def _stop_listener(place: NodePaths) -> None:
+    """Stop a daemon that was started manually, by the daemon's user or by the user who created the socket.
+
+    The kernel identifies the process that listens on the socket, because the daemon's own reply could name any process.
+    Raises Failed if the process belongs to another user.
+    """
+    try:
+        socket_file = os.open(place.socket, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return
+    try:
+        creator = os.fstat(socket_file).st_uid
+        with sockets.connect(f"/proc/self/fd/{socket_file}", START_PATIENCE) as connection:
+            daemon = peer_of(connection)
+    except ConnectionRefusedError:
+        return
+    except OSError as error:
+        raise Failed(f"cannot connect to {place.socket}: {error.strerror or error}") from None
+    finally:
+        os.close(socket_file)
+    if daemon.uid not in (place.uid, creator):
+        text = f"process {daemon.pid}, which listens on {place.socket}, does not belong to the daemon's user"
+        raise Failed(text, f"run ps -fp {daemon.pid} to see what it is, then stop it")
+    detached.terminate(daemon.pid, "clusterd", lambda: detached.user_of(daemon.pid) == daemon.uid)
+
+
+def running_pid(place: NodePaths) -> int | None:
+    """Return the daemon's process id, or None if it does not reply."""
+    try:
+        return responding_pid(place)
+    except NoDaemon:
+        return None
+
+
+def responding_pid(place: NodePaths) -> int | None:
+    """Return the daemon's process id, or None if it is not running. Raises NoDaemon if it hangs."""
+    try:
+        with Client(place.socket, name="clusterctl") as client:
+            return client.status()["node"]["pid"]
+    except NoDaemon as error:
+        if error.reason == "silent":
+            raise
+        return None
+
+
+def process_id(place: NodePaths) -> int | None:
+    """Return the daemon's process id, or None. Under systemd, this also finds a daemon that hangs or is starting."""
+    return (_unit_pid() if uses_systemd(place) else None) or running_pid(place)
+
+
+def find_stuck_daemon(state: Path) -> int | None:
+    """Return the id of a process that has locked the store in this state directory, and waits for a disk; else None.
+
+    Even a killed daemon keeps the lock until its last thread has left the kernel. This does not take the lock, because
+    a daemon that starts meanwhile would fail.
+    """
+    with contextlib.suppress(OSError):
+        inode = (state / "store" / "LOCK").stat().st_ino
+        for line in Path("/proc/locks").read_text().splitlines():
+            _, kind, _, _, pid, file, *_ = line.split()  # on btrfs, the device in `file` differs from that of `stat`
+            if kind == "FLOCK" and file.endswith(f":{inode}") and read_stat(pid).state in ("D", "Z"):
+                return int(pid)
+    return None
+
+
+def has_stopped_cleanly(place: NodePaths) -> bool:
+    """Return False if systemd had to kill the daemon, or saw it fail, when it last stopped it."""
+    return not uses_systemd(place) or _unit_property("Result") == "success"
+
+
+def _unit_pid() -> int | None:
+    found = _unit_property("MainPID")
+    return (int(found) if found.isdecimal() else 0) or None
+
+
+def _unit_property(name: str) -> str:
+    return systemctl("show", f"--property={name}", "--value", "clusterd.service").stdout.strip()
+
+
+def _wait_for_reply(place: NodePaths, read_exit: Callable[[], str | None]) -> int:
+    """Wait until the daemon replies, and return its process id.
+
+    read_exit: returns the daemon's output if it has exited, otherwise None.
+    """
+    deadline = time.monotonic() + START_PATIENCE
+    while time.monotonic() < deadline:
+        with contextlib.suppress(ClientError), Client(place.socket, name="clusterctl") as client:
+            return client.status()["node"]["pid"]
+        if (output := read_exit()) is not None:
+            raise Failed(f"clusterd could not start: {output}")
+        time.sleep(0.02)
+    raise Failed(f"clusterd did not reply within {START_PATIENCE:.0f} s of being started", "see its log")
+
+
+def find_obstacles(place: NodePaths) -> list[str]:
+    """Return a warning for each service that cannot work on this host. Call this before `start`."""
+    return [text for text in (_check_mount_point(place), _check_web_port(place)) if text]
+
+
+def _check_mount_point(place: NodePaths) -> str | None:
+    if not place.is_default or not mount_point.has_own_files(MOUNT):
+        return None
+    text = f"{MOUNT} contains local files, so the cluster's files cannot be mounted there"
+    return f"{text}; move them elsewhere, then run clusterctl start"
+
+
+def _check_web_port(place: NodePaths) -> str | None:
+    if not place.is_default or detached.is_running(place, "clusterd-web"):
+        return None
+    if has_systemd() and systemctl("is-active", "--quiet", "clusterd-web.service").returncode == 0:
+        return None
+    port = proxmox.web_port()
+    try:
+        socket.create_server(("", port)).close()
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            text = f"another program is using TCP port {port}, so no host can join through this node"
+            return f"{text}; find it with ss -ltnp 'sport = :{port}', stop it, then run clusterctl start"
+    return None
+
+
+def _has_unit(unit: str) -> bool:
+    return systemctl("cat", f"{unit}.service").returncode == 0

@@ -1,0 +1,442 @@
+"""Sets up, moves and removes the arbiter of a running cluster, and replaces the cluster's key for it.
+
+The nodes find their key in the tree, and the arbiter's address in corosync.conf. The quorum device gets its votes last,
+after the arbiter has voted for every node. While its arbiter or the votes of nodes change, it has none.
+
+A key for a token is provisional until then (clusterd/qnetd/enrollment.py). Confirming it is the only step of a setup
+that cannot be undone, and it follows the last check.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import signal
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from cfs.limits import DEVICE_LEVEL
+from clusterd.admin import arbiter_enrollment
+from clusterd.admin.config_edit import change_config, change_device_votes, check_node_change
+from clusterd.admin.undo import guard
+from clusterd.admission.arbiter_check import OWN_ADDRESS, UNKNOWN_NAME
+from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
+from clusterd.config import device_section
+from clusterd.config.draft import ConfigDraft
+from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.config.values import is_address
+from clusterd.handlers import running_version
+from clusterd.handlers.running_version import RunningVersion
+from clusterd.handlers.wording import join_names
+from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
+from quorum.device.types import DEFAULT_PORT
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Status
+
+VOTE_TIMEOUT = 30.0
+"""Seconds within which the arbiter must vote for all nodes."""
+_SETTLING_TIME = 3.0  # seconds in which the arbiter stores its first record, and all nodes learn of it
+_FAR = 0.5
+"""A round trip of this many seconds noticeably delays a failover."""
+_MAX_CERTIFICATE = 4096  # bytes
+_STORED = "the arbiter has stored the cluster's key"
+
+ReportStep = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Arbiter:
+    """The wanted arbiter. algorithm, tie_breaker: as in corosync.conf; None = unchanged, or the default."""
+
+    host: str
+    port: int = DEFAULT_PORT
+    algorithm: str | None = None
+    tie_breaker: str | None = None
+
+    @property
+    def keys(self) -> dict[str, str | None]:
+        """The keys below quorum.device.net. A key with its default value is omitted."""
+        given = {"algorithm": self.algorithm, "tie_breaker": self.tie_breaker}
+        port = str(self.port) if self.port != DEFAULT_PORT else None
+        return {"host": self.host, "port": port, **{key: value for key, value in given.items() if value is not None}}
+
+
+def is_set_up(status: Status, config: ClusterConfig, arbiter: Arbiter) -> bool:
+    """Return True if this arbiter already votes for all nodes."""
+    return _has_keys(ConfigDraft(config.text), arbiter) and not _without_vote(status)
+
+
+def is_unconfirmed(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
+    """Return True if an arbiter that is set up votes only for a provisional key, which it will forget. Raises Failed.
+
+    That is left if the node of a setup loses power. Keys that were signed by hand are never provisional.
+    """
+    present, _ = read_credentials(client)
+    return present is not None and bool(present.nodes) and not has_valid_key(client, arbiter, config)
+
+
+def check_nodes(client: Client, status: Status) -> None:
+    """Check that all nodes are online and support an arbiter. Raises NoQuorum and Conflict."""
+    if status["cluster"].get("standalone"):
+        raise Conflict("this host is not in a cluster", "run clusterctl create NAME first")
+    if not status["quorum"]["quorate"]:
+        raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}")
+    if away := [node["name"] for node in status["nodes"] if not node["online"]]:
+        hint = f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are gone for good with delnode"
+        raise Conflict(f"all nodes must be online, but {_are(away, 'offline')}", hint)
+    old = [node["name"] for node in status["nodes"] if _level(client, node["name"]) < DEVICE_LEVEL]
+    if old:
+        raise Conflict(f"{_are(old, 'running a version')} without support for arbiters", "run clusterctl update status")
+
+
+def _level(client: Client, name: str) -> int:
+    """Return the highest store level that a node supports, or 0 if it does not report one."""
+    with contextlib.suppress(NotFound):
+        running = RunningVersion.decode(client.value(running_version.KEY, name)["data"])
+        return (running.level if running else 0) or 0
+    return 0
+
+
+def check_options(client: Client, status: Status, arbiter: Arbiter) -> None:
+    """Check the address, and that a new arbiter fits the nodes and the other quorum options.
+
+    Raises UsageError and ConfigRefused.
+    """
+    if not is_address(arbiter.host):
+        raise UsageError(f"{arbiter.host} is neither an IP address nor a host name")
+    if own := [node["name"] for node in status["nodes"] if arbiter.host in (node["name"], *node["addresses"])]:
+        raise _on_a_node(arbiter, own)
+    breaker, nodes = arbiter.tie_breaker or "", [str(node["id"]) for node in status["nodes"]]
+    if breaker.isdigit() and breaker not in nodes:
+        raise UsageError(f"--tie-breaker: no node has the id {breaker}", f"the nodes have {join_names(nodes)}")
+    if not _has_keys(ConfigDraft(client.config_text()["text"].encode()), arbiter):
+        check_node_change(client, partial(device_section.set_arbiter, keys=arbiter.keys))
+
+
+def check_reachable(client: Client, arbiter: Arbiter) -> float:
+    """Check that every node can connect to the arbiter, and return the longest round trip in seconds.
+
+    Raises Failed with the reason of each node that cannot, and UsageError if the arbiter runs on a node.
+    """
+    rows = client.qdevice_check(arbiter.host, arbiter.port)["nodes"]
+    failed: dict[str, list[str]] = {}
+    for row in rows:
+        if row["round_trip_s"] is None:
+            failed.setdefault(row["reason"], []).append(row["name"])
+    if own := failed.get(OWN_ADDRESS):
+        raise _on_a_node(arbiter, own)
+    if failed:
+        hint = f"check the address, start the arbiter there, and open TCP port {arbiter.port} in its firewall"
+        if set(failed) == {UNKNOWN_NAME}:
+            hint = "use the address of the arbiter's host, or add its name to /etc/hosts on every node"
+        raise Failed(f"{arbiter.host} cannot be reached from {_describe(failed, len(rows))}", hint)
+    return max(row["round_trip_s"] or 0.0 for row in rows)
+
+
+def _on_a_node(arbiter: Arbiter, nodes: list[str]) -> UsageError:
+    text = f"{arbiter.host} belongs to {join_names(nodes)}, and an arbiter on a node fails together with it"
+    return UsageError(text, "install clusterd-qnetd on a host outside the cluster")
+
+
+def _describe(failed: dict[str, list[str]], nodes: int) -> str:
+    """Return for example `any node: connection refused`, or `every node: hp2: connection refused`.
+
+    failed: reason -> the names of the nodes.
+    nodes:  the number of all nodes.
+    """
+    reasons = {reason[:1].lower() + reason[1:]: names for reason, names in failed.items()}
+    first, names = next(iter(reasons.items()))
+    if len(names) == nodes:
+        return f"any node: {first}"
+    return "every node: " + "; ".join(f"{join_names(names)}: {reason}" for reason, names in reasons.items())
+
+
+def is_far(round_trip: float) -> bool:
+    """Return True if the arbiter is so far away that the remaining nodes continue later after a failure."""
+    return round_trip >= _FAR
+
+
+def read_credentials(client: Client) -> tuple[DeviceCredentials | None, int]:
+    """Return the cluster's credentials for its arbiter, and the revision of their file (0 if there is none).
+
+    Raises Failed if the file is damaged.
+    """
+    answer = client.files([PATH])
+    if not answer["files"]:
+        return None, 0
+    file = answer["files"][0]
+    try:
+        return DeviceCredentials.decode(file["data"]), file["revision"]
+    except ValueError as error:
+        raise Failed(f"{PATH} is damaged: {error}", f"run clusterctl fs rm {PATH}, then this command again") from None
+
+
+def node_keys(config: ClusterConfig) -> frozenset[bytes]:
+    """Return the public keys of all nodes."""
+    return frozenset(node.identity for node in config.transport.nodes.values())
+
+
+def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
+    """Return True if the arbiter accepts the cluster's key, so that no token is needed.
+
+    A key that was made for other nodes is not tried: it is the original's, in a copy that version 0.3.0 has restored.
+    Raises Failed if the arbiter cannot be reached.
+    """
+    while True:
+        present, revision = read_credentials(client)
+        if present is None or (config.device is None and not node_keys(config) <= present.nodes):
+            return False
+        accepted, failure = False, None
+        try:
+            accepted = arbiter_enrollment.is_enrolled(arbiter.host, arbiter.port, config.cluster_name, present)
+        except Failed as error:
+            failure = error
+        if read_credentials(client)[1] == revision:  # the daemon replaces the key after the removal of a node
+            if failure is not None:
+                raise failure
+            return accepted
+
+
+def check_token(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> bool:
+    """Raise the error that `enroll` would raise, and change nothing. Return False if the arbiter cannot check this."""
+    return arbiter_enrollment.check_token(arbiter.host, arbiter.port, config.cluster_name, token, _former(client))
+
+
+def enroll(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> DeviceCredentials:
+    """Return provisional credentials for `set_up`. Raises UsageError, Denied and Failed."""
+    name, nodes = config.cluster_name, node_keys(config)
+    return arbiter_enrollment.enroll(arbiter.host, arbiter.port, name, token, nodes, _former(client))
+
+
+def _former(client: Client) -> bytes:
+    """Return the certificate that this cluster, or the original of a restored one, has had before; or b""."""
+    if files := client.files([FORMER_PATH])["files"]:
+        return files[0]["data"][:_MAX_CERTIFICATE]
+    present, _ = read_credentials(client)
+    return present.certificate if present else b""
+
+
+def set_up(
+    client: Client, arbiter: Arbiter, credentials: DeviceCredentials | None, report: ReportStep, warn: ReportStep
+) -> None:
+    """Make the nodes use an arbiter. If a step fails, restore the previous arbiter, or none.
+
+    credentials: None to keep the cluster's key.
+    """
+    before = ConfigDraft(client.config_text()["text"].encode())
+    had, revision = read_credentials(client)
+    new = credentials if credentials != had else None
+    is_provisional = new is not None and new.provisional
+    with _rollback(client, before, had, new, arbiter, warn) as finish:
+        if device_section.device_votes(before) and (new is not None or not _is_at(before, arbiter)):
+            change_device_votes(client, lambda _: 0)
+            report("took the quorum device's votes away, because two arbiters must never vote at the same time")
+        if new is not None:
+            _write_credentials(client, new, revision)
+            report("stored the cluster's key for the arbiter in the tree")
+        if not _has_keys(before, arbiter):
+            change_config(client, partial(device_section.set_arbiter, keys=arbiter.keys))
+            report(f"added the arbiter {arbiter.host} to corosync.conf")
+        _wait_for_votes(client)
+        report("the arbiter votes for all nodes")
+        change_device_votes(client, device_section.wanted_votes)
+        if is_provisional:
+            finish()
+    try:
+        if is_provisional:
+            report(_STORED)
+            _forget_former(client)
+        elif renewed := renew_key(client):
+            report(f"created {renewed}")
+        _wait_for_votes(client)  # the arbiter's first record follows the key
+    except ClientError as error:
+        warn(f"the arbiter is set up, but {error.message}; run `clusterctl status`")
+    except KeyboardInterrupt:
+        warn("the arbiter is already set up, so nothing is undone")
+
+
+def complete(client: Client, arbiter: Arbiter, report: ReportStep) -> None:
+    """Take the last step of a setup for which `is_unconfirmed` holds. Raises Denied and Failed."""
+    present, _ = read_credentials(client)
+    assert present is not None
+    _confirm(arbiter, client.connect().cluster, present)
+    report(_STORED)
+    _forget_former(client)
+    _wait_for_votes(client)
+
+
+def _forget_former(client: Client) -> None:
+    with contextlib.suppress(NotFound):
+        client.remove(FORMER_PATH)
+
+
+def _confirm(arbiter: Arbiter, cluster: str, credentials: DeviceCredentials) -> None:
+    """Confirm a provisional key. If the answer is lost, ask again, because the arbiter may have done it."""
+    try:
+        arbiter_enrollment.confirm(arbiter.host, arbiter.port, cluster, credentials)
+    except Failed:
+        arbiter_enrollment.confirm(arbiter.host, arbiter.port, cluster, credentials)
+
+
+def remove(client: Client, report: ReportStep) -> None:
+    """Remove the quorum device from the configuration.
+
+    The credentials stay, because with them the same arbiter can be set up again without a token.
+    """
+    change_device_votes(client, lambda _: 0)
+    change_config(client, device_section.remove_device)
+    report("removed the quorum device from corosync.conf")
+
+
+def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> str:
+    """Replace the cluster's key for the arbiter if a removed node has it. Return what was created and why, or "".
+
+    dry_run: only return that text.
+    replace: do so even if the file names no removed node, which could have deleted its own line.
+    Raises a ClientError if the arbiter cannot be reached. The daemon then tries again later.
+    """
+    present, revision = read_credentials(client)
+    if present is None:
+        return ""
+    text = client.config_text()["text"].encode()
+    config = load_config(text, NodeSelector(id=client.status()["node"]["id"]), active=True)
+    listed, where = node_keys(config), config.device
+    if where is None or (present.nodes <= listed and not replace) or not present.nodes:
+        return ""
+    if not dry_run:
+        device = client.status().get("qdevice")
+        host = (device and device.get("address")) or where.host  # the name server may be down
+        fresh = arbiter_enrollment.enroll(host, where.port, config.cluster_name, present, listed)
+        try:
+            _write_credentials(client, fresh, revision)
+        except Conflict:  # another node has replaced it
+            return ""
+    return "a new key for the arbiter, because a removed node had the previous one"
+
+
+def _write_credentials(client: Client, credentials: DeviceCredentials, revision: int) -> None:
+    """Replace the key in the tree. Raises Conflict if the file no longer has this revision."""
+    client.mkdir(PATH.rpartition("/")[0], parents=True)
+    try:
+        client.cas(PATH, credentials.encode(), revision)
+    except Conflict:
+        text = "another command has just changed the cluster's key for the arbiter"
+        raise Conflict(text, "run clusterctl qdevice status, and repeat the command if necessary") from None
+
+
+def _is_at(draft: ConfigDraft, arbiter: Arbiter) -> bool:
+    """Return True if the configured arbiter has this address."""
+    keys = device_section.arbiter_keys(draft)
+    return (keys.get("host"), keys.get("port", str(DEFAULT_PORT))) == (arbiter.host, str(arbiter.port))
+
+
+def _has_keys(draft: ConfigDraft, arbiter: Arbiter) -> bool:
+    have = device_section.arbiter_keys(draft)
+    return all(have.get(key) == value for key, value in arbiter.keys.items())
+
+
+def _without_vote(status: Status) -> list[str]:
+    """Return the names of the nodes for which the arbiter does not vote."""
+    return [node["name"] for node in status["nodes"] if "V" not in (node.get("qdevice") or "").split(",")]
+
+
+def _wait_for_votes(client: Client) -> None:
+    """Wait until the arbiter votes for all nodes, and `status` can tell what that is worth. Raises Failed."""
+    deadline, settled_at = time.monotonic() + VOTE_TIMEOUT, 0.0
+    while True:
+        status = client.status()
+        missing = _without_vote(status)
+        if not missing:
+            settled_at = settled_at or time.monotonic() + _SETTLING_TIME
+            if "tolerance" not in status or status["tolerance"]["obstacle"] == "votes" or time.monotonic() > settled_at:
+                return
+        elif time.monotonic() > deadline:
+            device = status.get("qdevice")
+            reason = f": {device['reason']}" if device and device["reason"] else ""
+            text = f"after {VOTE_TIMEOUT:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"
+            if status["store"]["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):
+                text += "; removed nodes still count as holders of the files"
+                raise Failed(text, "run `clusterctl recover`, then this command again")
+            raise Failed(text, "see the log of clusterd-qnetd on the arbiter's host")
+        time.sleep(0.1)
+
+
+@contextlib.contextmanager
+def _rollback(
+    client: Client,
+    before: ConfigDraft,
+    had: DeviceCredentials | None,
+    new: DeviceCredentials | None,
+    arbiter: Arbiter,
+    warn: ReportStep,
+) -> Iterator[Callable[[], None]]:
+    """Restore the previous arbiter and its credentials if the block fails, is interrupted or is killed.
+
+    Yield a function that confirms the new key. From then on, only its failure leads to a rollback: Ctrl-C is ignored,
+    and after a kill, the guardian repeats the confirmation, because the arbiter may have received it.
+    """
+    cluster, confirming = client.connect().cluster, mmap.mmap(-1, 1)  # this memory is shared with the guardian
+
+    def confirm() -> None:
+        assert new is not None
+        _confirm(arbiter, cluster, new)
+
+    def after_kill() -> None:
+        if confirming[0]:
+            with contextlib.suppress(ClientError):
+                confirm()
+                return
+        with Client(client.path, name="clusterctl", credential=client.credential, origin=client.origin) as own:
+            _restore(own, before, had, new, lambda _: None)
+
+    def finish() -> None:
+        finishing.append(signal.signal(signal.SIGINT, signal.SIG_IGN))
+        confirming[0] = 1
+        confirm()
+
+    dismiss_guardian, finishing = guard.clean_up_if_killed(after_kill), list[Any]()
+    try:
+        yield finish
+    except BaseException:
+        confirming[0] = 0
+        handler = signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C would leave half of the change
+        try:
+            _restore(client, before, had, new, warn)
+        except ClientError as error:
+            warn(f"the previous settings are not restored: {error.message}; run `clusterctl qdevice setup` again")
+        signal.signal(signal.SIGINT, handler)
+        raise
+    finally:
+        dismiss_guardian()
+        if finishing:
+            signal.signal(signal.SIGINT, finishing[0])
+
+
+def _restore(
+    client: Client, before: ConfigDraft, had: DeviceCredentials | None, new: DeviceCredentials | None, warn: ReportStep
+) -> None:
+    """Undo `set_up`. Raises ClientError.
+
+    A new key that is not provisional stays, unless it has replaced that for another arbiter: its token is used up.
+    Other credentials in the tree are from another user's command, which has set up an arbiter meanwhile. That stays.
+    """
+    present, revision = read_credentials(client)
+    if new is not None and present not in (had, new):
+        return
+    warn("restoring the previous settings, which takes a few seconds")
+    change_device_votes(client, lambda _: 0)
+    change_config(client, partial(device_section.restore_device, before=before))
+    if new is not None and present == new:
+        if had is not None and (new.provisional or had.authority != new.authority):
+            _write_credentials(client, had, revision)
+        elif new.provisional:
+            client.remove(PATH)
+    change_device_votes(client, device_section.wanted_votes)
+
+
+def _are(names: list[str], what: str) -> str:
+    return f"{join_names(names)} {'is' if len(names) == 1 else 'are'} {what}"

@@ -1,0 +1,58 @@
+"""Allows the storages of the tree on this host, at the moments at which root decides to trust the tree.
+
+These are the installation, joining, importing and restoring. Debian's package runs this module as a program.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable
+from functools import partial
+
+from cfs.io.database import DatabaseDamaged
+from clusterd.admin import create
+from clusterd.client import Client, ClientError, Failed, NoDaemon
+from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host import extensions
+from clusterd.state import old_cluster
+from clusterd.state.node_paths import NodePaths, node_paths
+
+_PATH = "storage.cfg"
+Report = Callable[[str], None]
+
+
+def allow_configured(place: NodePaths, report: Report, warn: Report, *, only_first: bool = False) -> None:
+    """Allow the storages, and report each. A failure is only a warning.
+
+    only_first: do nothing if this host has its list already.
+    """
+    for allow in extensions.load_all("storages").values() if place.is_default else ():
+        try:
+            allow(partial(read_storages, place), report, warn, only_first)
+        except (ClientError, OSError) as error:
+            reason = error.message if isinstance(error, ClientError) else str(error)
+            warn(f"no storages were allowed for guests: {reason}; see `clusterctl storage list`")
+
+
+def read_storages(place: NodePaths) -> tuple[str, str]:
+    """Return the text of storage.cfg and this node's name, even if the daemon is down. Raises ClientError, OSError."""
+    if (config := create.read_own_config(place)) is None:
+        return "", ""
+    try:
+        with Client(place.socket, name="clusterctl") as client:
+            data = b"".join(file["data"] for file in client.files([_PATH])["files"])
+    except NoDaemon:
+        try:
+            tree = old_cluster.read_state(place)
+        except (DatabaseDamaged, sqlite3.Error, ValueError) as error:
+            raise Failed(f"this node's store cannot be read: {error}") from None
+        data = b"".join(bytes(entry.data) for entry in tree.ls() if entry.path == _PATH) if tree else b""
+    return data.decode(errors="replace"), config.name_of(config.me)
+
+
+def _print(sentence: str) -> None:
+    print(sentence.encode("unicode_escape").decode())
+
+
+if __name__ == "__main__":
+    allow_configured(node_paths(None, None, DEFAULT_SOCKET), _print, _print, only_first=True)

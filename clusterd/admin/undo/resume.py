@@ -1,0 +1,43 @@
+"""Locks this host's files, so that only one command changes them at a time, and resolves an interrupted join."""
+
+from __future__ import annotations
+
+from clusterd.admin import create
+from clusterd.admin.processes import service
+from clusterd.admin.undo.file_swap import FileSwap
+from clusterd.admin.undo.unfinished_join import has_vote, quarantine_reason
+from clusterd.client import Client, Failed
+from clusterd.state.node_paths import NodePaths
+
+_LOCK_TIMEOUT = 30.0
+"""Seconds to wait for another command or its guardian to release the lock."""
+
+
+def lock_host_files(place: NodePaths) -> FileSwap:
+    """Lock this host's files for this process, and complete or roll back an interrupted join.
+
+    Raises Denied, Failed and OSError.
+    """
+    place.make_directories()
+    swap = FileSwap(place)
+    if not swap.lock(_LOCK_TIMEOUT):
+        raise Failed("another clusterctl command is changing this host", "run the command again when it has finished")
+    if swap.pending:
+        _resolve(place, swap)
+    return swap
+
+
+def _resolve(place: NodePaths, swap: FileSwap) -> None:
+    config = create.read_own_config(place) if swap.complete else None
+    if config is not None and has_vote(config):
+        swap.keep_new_files(quarantine_reason(config.cluster_name))
+        return
+    if swap.vote_requested and service.running_pid(place) is not None:
+        with Client(place.socket, name="clusterctl") as client:
+            status = client.status()
+        if not status["quorum"]["quorate"] and not status["cluster"].get("removed"):
+            text = "an earlier join was interrupted at the last step, and the other nodes cannot be reached yet"
+            raise Failed(text, "clusterd will complete the join once it reaches the other nodes; run clusterctl status")
+    service.stop(place)
+    if swap.restore():
+        service.start(place)

@@ -1,1 +1,0 @@
-"""Lets this host create, join and leave clusters."""
