@@ -32,11 +32,11 @@ LEFT_OUT = (
 WRITE_PATH = (
     "cfs/io/logfile.py",
     "cfs/io/store.py",
-    "clusterd/control/server/connection.py",
-    "clusterd/control/server/later_answer.py",
-    "clusterd/control/server/time_budget.py",
+    "clusterd/server/connections/connection.py",
+    "clusterd/server/connections/later_answer.py",
+    "clusterd/server/connections/time_budget.py",
     "clusterd/control/tree_steps.py",
-    "clusterd/handlers/tree_stream.py",
+    "clusterd/server/handlers/tree_stream.py",
 )
 """Shells that the product compiles too, because each write waits for them. None may await anything while it handles an
 exception: compiled code forgets that exception, and crashes if it raises it again."""

@@ -74,8 +74,8 @@ launchers() {
     launcher clusterd-firewall clusterd.firewall.__main__ main
     launcher clusterd-compat clusterd.compat.listener.__main__ main
     launcher clusterd-qnetd clusterd.qnetd.__main__ main
-    launcher clusterd-terminal clusterd.terminal.__main__ main
-    launcher pvecm clusterd.pvecm.__main__ run
+    launcher clusterd-terminal clusterd.web.terminal.__main__ main
+    launcher pvecm clusterd.cli.pvecm.__main__ run
     launcher clusterd-guests guests.__main__ main
     launcher qm guests.cli.qm run
 }

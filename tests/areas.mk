@@ -50,7 +50,7 @@ fuzz.code := transport quorum cfs clusterd/config clusterd/control clusterd/comp
 fuzz.minutes := 3
 
 node.tests := tests/live/node
-node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/handlers clusterd/control clusterd/cli clusterd/lab
+node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/server clusterd/health clusterd/control clusterd/cli clusterd/lab
 node.minutes := 4
 
 network.tests := tests/live/network
@@ -58,7 +58,7 @@ network.code := transport/io transport/link transport/probe clusterd/netcheck cl
 network.minutes := 2
 
 joining.tests := tests/live/joining
-joining.code := clusterd/admin clusterd/admission clusterd/pvecm clusterd/cli/cluster
+joining.code := clusterd/admin clusterd/server/admission clusterd/cli/pvecm clusterd/cli/cluster
 joining.minutes := 10
 
 device.tests := tests/quorum/device
@@ -78,7 +78,7 @@ guests.code := guests
 guests.minutes := 7
 
 web.tests := tests/live/web
-web.code := clusterd/web clusterd/terminal clusterd/cli/web
+web.code := clusterd/web clusterd/auth clusterd/cli/web
 web.minutes := 5
 
 install.tests := tests/live/install

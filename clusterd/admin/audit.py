@@ -1,4 +1,4 @@
-"""Finds out who runs a command. The daemon keeps the record (clusterd/handlers/record.py); a command only adds notes.
+"""Finds out who runs a command. The daemon keeps the record (server/handlers/record.py); a command only adds notes.
 
 If the web service runs a command for one of its users, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to
 the address of their browser. The daemon takes the name from the user's credential instead.

@@ -6,9 +6,9 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
-from clusterd.admission.web_users import TOKEN_USES, TOKENS, decode_token_uses
+from clusterd.auth.web_users import TOKEN_USES, TOKENS, decode_token_uses
 from clusterd.client import Client, Denied, NotFound
-from clusterd.handlers.certificate_paths import AUTHORITY, own_certificate_path
+from clusterd.paths import AUTHORITY, own_certificate_path
 
 RECENT_DAYS = 30
 

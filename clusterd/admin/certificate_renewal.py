@@ -19,10 +19,10 @@ from typing import Any
 
 from clusterd.admin import certificates
 from clusterd.admin.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
-from clusterd.admission import tokens, web_users
+from clusterd.auth import tokens, web_users
 from clusterd.client import Client, Conflict, NotFound
-from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
 from clusterd.host.deadlines import full_name
+from clusterd.paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
 
 _TRIES = 5
 """Maximum number of attempts if other nodes change the certificates at the same time."""

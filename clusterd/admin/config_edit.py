@@ -93,7 +93,7 @@ def device_on_standby(client: Client) -> Iterator[None]:
     """Take the quorum device's votes away, because nodes' votes can change only without them (quorum/overlap.py).
 
     Afterwards, give the device the votes that suit the nodes. If this fails, the lowest-numbered member completes it
-    (clusterd/admission/device_votes.py). If the members need the device's vote, it stays. They can then still remove
+    (server/admission/device_votes.py). If the members need the device's vote, it stays. They can then still remove
     dead nodes, unless they could disagree about it.
     """
     with suppress(ConfigRefused):

@@ -15,7 +15,7 @@ from clusterd.admin.importing import old_config, programs
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep, Started
-from clusterd.admission import password, totp
+from clusterd.auth import password, totp
 from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from cfs.tree.permissions import is_private
-from clusterd.admission import password, tokens, totp, web_users
-from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.auth import password, tokens, totp, web_users
 from clusterd.client import Client, ClientError, NotFound
 from clusterd.config.draft import ConfigDraft
-from clusterd.handlers.certificate_paths import AUTHORITY_KEY, RENAMING
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
+from clusterd.paths import AUTHORITY_KEY, RENAMING
+from clusterd.server.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from quorum.device.credentials import PATH as DEVICE_KEY
 from quorum.device.credentials import DeviceCredentials
 

@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter
 
 from clusterd.admin import join_info, names
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 from transport.ids import MAX_LINKS
 
 MAX_REQUEST = 32 * 1024  # bytes

@@ -6,7 +6,7 @@ member and has all files, it requests its vote. All nodes agree on that change, 
 
 If the join is interrupted before that, both sides return to their previous state. This process rolls back its own
 changes. If it is killed, a guardian process rolls them back (undo/guard.py). If the guardian fails too, this host's
-daemon (undo/unfinished_join.py) and the cluster's lowest-numbered member (clusterd/admission/admission.py) roll back
+daemon (undo/unfinished_join.py) and the cluster's lowest-numbered member (server/admission/admission.py) roll back
 the join within a minute. Once this host has its vote, the daemons complete any remaining steps.
 """
 
@@ -31,9 +31,7 @@ from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep, Started
 from clusterd.admin.undo import guard, unfinished_join
 from clusterd.admin.undo.file_swap import FileSwap
-from clusterd.admission import tokens
-from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
-from clusterd.admission.checks import JOIN_VERSION
+from clusterd.auth import tokens
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Denied, Failed, NotFound, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
@@ -43,6 +41,8 @@ from clusterd.host.interfaces import InterfaceAddress
 from clusterd.netcheck import findings
 from clusterd.netcheck.findings import Finding
 from clusterd.netcheck.listening import answer_probes
+from clusterd.server.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
+from clusterd.server.admission.checks import JOIN_VERSION
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
 

@@ -29,8 +29,7 @@ from clusterd.admin.guests import join_first
 from clusterd.admin.importing import progress
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep
-from clusterd.admission import password, rate_limit, tokens, web_users
-from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.auth import password, rate_limit, tokens, web_users
 from clusterd.client import (
     Client,
     ClientError,
@@ -49,6 +48,7 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
+from clusterd.server.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
@@ -360,7 +360,7 @@ def _removed(client: Client, patience: float) -> bool:
 def _store_author(client: Client, name: str, node: int) -> None:
     """Store the name of the user who is removing this node.
 
-    The other nodes write the name to the cluster log (clusterd/admission/admission.py).
+    The other nodes write the name to the cluster log (clusterd/server/admission/admission.py).
     """
     author = {"node": node, "by": audit.describe_user()}
     with contextlib.suppress(LimitExceeded):  # a full tree must not prevent leaving

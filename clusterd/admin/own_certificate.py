@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from clusterd.admin import certificates
 from clusterd.admin.certificates import CertificatePair
 from clusterd.client import Client, NotFound, UsageError
-from clusterd.handlers.certificate_paths import certificate_path, own_certificate_path, own_key_path
 from clusterd.host.own_certificate import UnusableError, covers, load_own_certificate
+from clusterd.paths import certificate_path, own_certificate_path, own_key_path
 
 _UNCHANGED = "nothing was changed"
 

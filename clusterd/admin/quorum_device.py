@@ -22,15 +22,15 @@ from cfs.limits import DEVICE_LEVEL
 from clusterd.admin import arbiter_enrollment
 from clusterd.admin.config_edit import change_config, change_device_votes, check_node_change
 from clusterd.admin.undo import guard
-from clusterd.admission.arbiter_check import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.values import is_address
-from clusterd.handlers import running_version
-from clusterd.handlers.running_version import RunningVersion
-from clusterd.handlers.wording import join_names
+from clusterd.health import running_version
+from clusterd.health.running_version import RunningVersion
+from clusterd.server.admission.arbiter_check import OWN_ADDRESS, UNKNOWN_NAME
+from clusterd.text import join_names
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT
 

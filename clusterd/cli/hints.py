@@ -68,7 +68,7 @@ def _without_quorum(context: CommandContext) -> str:
 
 def regain_quorum(status: Status) -> str:
     """Return what makes changes possible again on a node that has refused one."""
-    from clusterd.handlers.wording import join_names
+    from clusterd.text import join_names
 
     away = [node["name"] for node in status["nodes"] if not node["online"] and not node["local"]]
     if status["cluster"].get("removed"):

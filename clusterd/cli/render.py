@@ -14,7 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from clusterd.cli.output import format_moment, format_since, format_size, printable
-from clusterd.handlers.wording import describe_presence
+from clusterd.text import describe_presence
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, SetAside

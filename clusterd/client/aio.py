@@ -289,7 +289,7 @@ class AsyncClient(AsyncCalls):
     async def follow(
         self, known: Mapping[str, Any] | None = None, *, timeout: float | None = _FIRST_TREE
     ) -> AsyncGenerator[file_types.FollowEvent, None]:
-        """Yield the whole tree, then each change, so callers can keep a copy (see clusterd/handlers/tree_stream.py).
+        """Yield the whole tree, then each change, so callers can keep a copy (see server/handlers/tree_stream.py).
 
         known:   the last mark received on an earlier connection, to continue from there.
         timeout: seconds to wait for each event up to the first mark, or None. A damaged store sends none.

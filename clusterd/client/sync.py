@@ -283,7 +283,7 @@ class Client(Calls):
     def follow(
         self, known: Mapping[str, Any] | None = None, *, timeout: float | None = _FIRST_TREE
     ) -> Generator[file_types.FollowEvent, None, None]:
-        """Yield the whole tree, then each change, so callers can keep a copy (see clusterd/handlers/tree_stream.py).
+        """Yield the whole tree, then each change, so callers can keep a copy (see server/handlers/tree_stream.py).
 
         known:   the last mark received on an earlier connection, to continue from there.
         timeout: seconds to wait for each event up to the first mark, or None. A damaged store sends none.

@@ -14,9 +14,9 @@ from collections import Counter
 
 from clusterd.config import amend
 from clusterd.config.draft import ConfigDraft
-from clusterd.handlers.node_handlers import NodeHandlers
-from clusterd.handlers.wording import join_names
 from clusterd.node.node import Node
+from clusterd.server.handlers.node_handlers import NodeHandlers
+from clusterd.text import join_names
 from transport.core import Log
 from transport.errors import ClusterError
 from transport.io.failures import log_failure

@@ -19,10 +19,10 @@ from clusterd.compat.table import SERVICES
 from clusterd.control.log_kinds import Topic
 from clusterd.control.reserved_names import is_own_group, is_reserved_group
 from clusterd.control.responses.programs import Programs
-from clusterd.control.server.credentials import Authority, Peer
-from clusterd.handlers.node_handlers import NodeHandlers
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
+from clusterd.server.connections.credentials import Authority, Peer
+from clusterd.server.handlers.node_handlers import NodeHandlers
 from quorum.events import Verdict
 from transport.core import Log
 from transport.events import ConfigurationChange

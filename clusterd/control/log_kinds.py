@@ -9,7 +9,7 @@ LogKind = Literal["membership", "quorum", "link", "store", "admin", "program"]
 
 membership, quorum: nodes that joined or left, and whether they may act. One node reports for all members.
 link, store:        a node's own links and its own copy of the tree.
-admin:              the record (clusterd/handlers/record.py), and the notes of clusterd's own programs.
+admin:              the record (clusterd/server/handlers/record.py), and the notes of clusterd's own programs.
 program:            entries of all other programs.
 """
 KINDS: Final[tuple[LogKind, ...]] = get_args(LogKind)

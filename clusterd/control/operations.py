@@ -1,6 +1,6 @@
 """Declares all operations of the local socket: their names, permissions, requests and responses.
 
-The daemon's handlers are in clusterd/handlers/operations.py. docs/protocol.md lists the operations for authors of other
+The daemon's handlers are in server/handlers/operations.py. docs/protocol.md lists the operations for authors of other
 clients.
 """
 

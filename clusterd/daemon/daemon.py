@@ -37,17 +37,7 @@ from cfs.log.disk_requests import (
 from cfs.node_status.service import EntryLogged, ValueChanged
 from clusterd import __version__, build
 from clusterd.admin.undo.unfinished_join import UnfinishedJoin
-from clusterd.admission import guesses, known_addresses, web_users
-from clusterd.admission.admission import Admission
-from clusterd.admission.arbiter_check import ArbiterCheck
-from clusterd.admission.device_votes import DeviceVotes
-from clusterd.admission.ended_sessions import EndedSessions
-from clusterd.admission.login import Login
-from clusterd.admission.member_query import StatusValues
-from clusterd.admission.network import MemberMeasurement
-from clusterd.admission.node_adapter import NodeCluster, status_values
-from clusterd.admission.password_check import PasswordCheck
-from clusterd.admission.used_codes import UsedCodes
+from clusterd.auth import web_users
 from clusterd.compat.ipc.server import IpcServer
 from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
@@ -56,8 +46,6 @@ from clusterd.control.errors import ConfigRefused
 from clusterd.control.log_kinds import LogKind
 from clusterd.control.responses.files import Quarantined
 from clusterd.control.responses.status import Cut, Verification
-from clusterd.control.server.credentials import read_authority
-from clusterd.control.server.server import ControlServer
 from clusterd.daemon import local_mode
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.config_loader import ConfigLoader
@@ -68,12 +56,8 @@ from clusterd.daemon.periodic import PeriodicTasks
 from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import change_votes
-from clusterd.handlers import running_version
-from clusterd.handlers.node_handlers import NodeHandlers
-from clusterd.handlers.operations import OPERATIONS
-from clusterd.handlers.record import Record
-from clusterd.handlers.running_version import RunningVersion
-from clusterd.handlers.status import NodeViews
+from clusterd.health import running_version
+from clusterd.health.running_version import RunningVersion
 from clusterd.host import interfaces, network_card, proxmox
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
@@ -86,6 +70,23 @@ from clusterd.reconfig import key_files, removed_nodes
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, LoadedConfig, SelfRemoved
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import AddressesChanged, TrialEnded, TrialStarted
+from clusterd.server.admission import guesses, known_addresses
+from clusterd.server.admission.admission import Admission
+from clusterd.server.admission.arbiter_check import ArbiterCheck
+from clusterd.server.admission.device_votes import DeviceVotes
+from clusterd.server.admission.ended_sessions import EndedSessions
+from clusterd.server.admission.login import Login
+from clusterd.server.admission.member_query import StatusValues
+from clusterd.server.admission.network import MemberMeasurement
+from clusterd.server.admission.node_adapter import NodeCluster, status_values
+from clusterd.server.admission.password_check import PasswordCheck
+from clusterd.server.admission.used_codes import UsedCodes
+from clusterd.server.connections.credentials import read_authority
+from clusterd.server.connections.server import ControlServer
+from clusterd.server.handlers.node_handlers import NodeHandlers
+from clusterd.server.handlers.operations import OPERATIONS
+from clusterd.server.handlers.record import Record
+from clusterd.server.handlers.status import NodeViews
 from clusterd.state import cluster_log_file
 from clusterd.state import files as statefiles
 from clusterd.state.cluster_log_file import ClusterLogFile

@@ -19,18 +19,18 @@ from pathlib import Path
 
 from clusterd.admin.processes.program import module_command, module_environment
 from clusterd.admin.undo.unfinished_join import UnfinishedJoin
-from clusterd.admission.admission import CHECK_INTERVAL, Admission
-from clusterd.admission.device_votes import DeviceVotes
 from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, from_wire
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
-from clusterd.handlers.certificate_paths import AUTHORITY
-from clusterd.handlers.own_certificate_check import OwnCertificateCheck
-from clusterd.handlers.problems import backup_problem, certificate_problem, disk_problem
+from clusterd.health.problems import backup_problem, certificate_problem, disk_problem
 from clusterd.host import daily_backup, kernel
 from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
+from clusterd.paths import AUTHORITY
+from clusterd.server.admission.admission import CHECK_INTERVAL, Admission
+from clusterd.server.admission.device_votes import DeviceVotes
+from clusterd.server.handlers.own_certificate_check import OwnCertificateCheck
 from transport.core import Log
 from transport.errors import ClusterError
 from transport.io.failures import log_failure
@@ -60,7 +60,7 @@ class PeriodicTasks:
     own_certificate: returns this node's own certificate and its key, or None.
     values:       the status values to publish whenever they change: key -> function that returns the present one.
     publish:      sends a status value to all nodes.
-    report:       reports a problem of this node, or that the problem is solved (clusterd/handlers/cluster_problems.py).
+    report:       reports a problem of this node, or that the problem is solved (server/handlers/cluster_problems.py).
     state:        the state directory.
     socket:       path of this daemon's local socket.
     """

@@ -22,7 +22,7 @@ from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.firewall import host
 from clusterd.firewall.packet_filter import Packet
 from clusterd.firewall.plan import find_packets
-from clusterd.handlers.problems import FIREWALL_KEY
+from clusterd.health.problems import FIREWALL_KEY
 from clusterd.host import interfaces
 from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.systemd import Notifier

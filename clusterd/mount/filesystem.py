@@ -119,7 +119,7 @@ class FileSystem:
         self._core.retries.on_request(request.pid, path, looking_up, querying)
 
     def on_tree_event(self, event: Mapping[str, Any]) -> None:
-        """Apply one event from the daemon's stream (clusterd/handlers/tree_stream.py)."""
+        """Apply one event from the daemon's stream (clusterd/server/handlers/tree_stream.py)."""
         core, mirror = self._core, self._core.mirror
         history = mirror.mark["history"] if mirror.mark is not None else None
         changed = mirror.feed(event)

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from clusterd.admin.names import duration
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 from clusterd.client.errors import ClientError, Failed, UsageError
 from clusterd.host.interfaces import list_addresses
 from clusterd.qnetd import status_text

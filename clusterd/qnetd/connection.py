@@ -10,7 +10,7 @@ import asyncio
 import ssl
 from typing import Any, Protocol, cast
 
-from clusterd.admission.rate_limit import canonical_address
+from clusterd.auth.rate_limit import canonical_address
 from clusterd.qnetd.enrollment import key_digest
 
 MAX_UNSENT = 256 << 10

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 
 MAX_NAME = 64
 """The maximum length of a cluster's name in bytes, so that it fits into a certificate (RFC 5280) and a file name."""

@@ -10,7 +10,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable
 from typing import Any
 
-from clusterd.admission.rate_limit import counted_address
+from clusterd.auth.rate_limit import counted_address
 from quorum.rate_limited_log import RateLimitedLog
 from transport.core import Log
 

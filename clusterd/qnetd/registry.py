@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 from clusterd.client.errors import Conflict, Denied, Failed, NotFound, UsageError
 from clusterd.qnetd.enrollment import MAX_NAME, PROVISIONAL_TIME, EnrolledCluster, ProvisionalKey, Tokens, key_digest
 from clusterd.qnetd.identity import Identity

@@ -1,6 +1,6 @@
 """Treats writes to corosync.conf in the tree as requests to change the configuration.
 
-The members first agree on the new text and activate it; then the tree is changed (clusterd/handlers/config_file.py).
+The members first agree on the new text and activate it; then the tree is changed (server/handlers/config_file.py).
 This module finds such operations, the text that each one requests, and the operation to apply to the tree afterwards.
 Files with other names, such as `corosync.conf.new`, are ordinary files.
 """

@@ -24,12 +24,12 @@ from clusterd.admin import discovery
 from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.handlers.certificate_paths import CONFIGURATION, certificate_path, own_certificate_path
 from clusterd.host import proxmox
 from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.memory import release_startup_memory
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
+from clusterd.paths import CONFIGURATION, certificate_path, own_certificate_path
 from clusterd.web import limits
 from clusterd.web.app import MAX_HEAD, make_app
 from clusterd.web.changes import Changes
@@ -37,7 +37,7 @@ from clusterd.web.discovery import DiscoveryServer, serve_discovery
 from clusterd.web.entrance import Entrance
 from clusterd.web.proxies import Forwarding, Proxies
 from clusterd.web.routes import all_routes
-from clusterd.web.terminal import MAX_MESSAGE
+from clusterd.web.terminal.relay import MAX_MESSAGE
 from clusterd.web.tls import Identity, report_unraisable
 from transport.core import Log
 from transport.io.failures import log_failure

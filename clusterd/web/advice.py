@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Literal
 
 from clusterd.control.responses.status import Link, Status
-from clusterd.handlers.device_summary import (
+from clusterd.health.device_summary import (
     cannot_write,
     describe_disk,
     describe_votes,

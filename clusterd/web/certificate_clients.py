@@ -6,10 +6,10 @@ import time
 from contextlib import suppress
 
 from clusterd.admin.authority_clients import describe_affected, last_uses
-from clusterd.admission.web_users import TOKEN_USES, TOKENS
+from clusterd.auth.web_users import TOKEN_USES, TOKENS
 from clusterd.client import AsyncClient, Denied, NotFound
 from clusterd.control.responses.status import Status
-from clusterd.handlers.certificate_paths import own_certificate_path
+from clusterd.paths import own_certificate_path
 
 
 async def read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, float]:

@@ -18,7 +18,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from clusterd.admin.processes.program import module_command, module_environment
-from clusterd.admission.sessions import Ticket
+from clusterd.auth.sessions import Ticket
 from clusterd.client import Failed, LimitExceeded, NotFound, UsageError
 from clusterd.client.errors import from_wire
 from clusterd.control.codes import EXIT_STATUS

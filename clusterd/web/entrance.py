@@ -13,7 +13,7 @@ import socket
 import ssl
 from collections.abc import Callable
 
-from clusterd.admission.rate_limit import canonical_address
+from clusterd.auth.rate_limit import canonical_address
 from clusterd.web import limits
 from transport.io.failures import log_failure
 from transport.link.events import format_address

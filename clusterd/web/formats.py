@@ -8,7 +8,7 @@ from typing import Any
 
 from markupsafe import Markup, escape
 
-from clusterd.handlers.wording import describe_presence
+from clusterd.text import describe_presence
 
 UNKNOWN = "-"
 

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from clusterd.admission.rate_limit import canonical_address, counted_address, counted_network
+from clusterd.auth.rate_limit import canonical_address, counted_address, counted_network
 from clusterd.web.proxies import Proxies
 
 HANDSHAKE_TIMEOUT = 10.0

@@ -8,8 +8,8 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.responses.status import Status
-from clusterd.handlers.may_fail import describe_obstacle
-from clusterd.handlers.verdict import VerdictSummary, cluster_state
+from clusterd.health.may_fail import describe_obstacle
+from clusterd.health.verdict import VerdictSummary, cluster_state
 from clusterd.web.advice import is_in_cluster
 from quorum.votes import threshold
 from quorum.what_if import QuorumForecast

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from clusterd.client import AsyncClient, UsageError
 from clusterd.control.responses.status import Node, Status
-from clusterd.handlers import link_report
-from clusterd.handlers.link_report import ReportedLink
+from clusterd.health import link_report
+from clusterd.health.link_report import ReportedLink
 
 SLOW, LOSSY = 3.0, 0.02
 """A path is slow if its latency is SLOW times that of most paths on its link, and lossy from this share of pings on."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from starlette.datastructures import Headers
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from clusterd.admission.rate_limit import canonical_address
+from clusterd.auth.rate_limit import canonical_address
 
 _MAX_HOPS = 8
 

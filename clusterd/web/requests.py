@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 
 from starlette.requests import ClientDisconnect, HTTPConnection, Request
 
-from clusterd.admission.rate_limit import canonical_address
+from clusterd.auth.rate_limit import canonical_address
 from clusterd.client import UsageError
 
 MAX_BODY = 64 * 1024

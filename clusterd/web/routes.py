@@ -26,7 +26,7 @@ from clusterd.web.pages.options import OptionsPage
 from clusterd.web.pages.page import Page
 from clusterd.web.proxmox import routes as proxmox
 from clusterd.web.sections import added_sections
-from clusterd.web.terminal import Terminals, load_page
+from clusterd.web.terminal.relay import Terminals, load_page
 
 
 def all_routes(

@@ -12,7 +12,7 @@ import ssl
 import sys
 from collections.abc import Iterable
 
-from clusterd.admission.rate_limit import canonical_address
+from clusterd.auth.rate_limit import canonical_address
 from clusterd.client import AsyncClient, Failed
 from clusterd.control.responses.status import Node
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, covers, load_own_certificate

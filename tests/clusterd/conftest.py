@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 import uvloop
 
-from clusterd.control.server.server import ControlServer
-from clusterd.handlers.operations import OPERATIONS
+from clusterd.server.connections.server import ControlServer
+from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.fake import FakeBackend
 from transport.core import SilentLog
 

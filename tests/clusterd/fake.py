@@ -13,8 +13,8 @@ from cfs.errors import Conflict, Denied, Exists, NoSuchEntry
 from clusterd.control.errors import describe
 from clusterd.control.log_kinds import kind_of
 from clusterd.control.requests import JoiningHost
-from clusterd.control.server.credentials import Authority, Peer
-from clusterd.handlers.record import Record
+from clusterd.server.connections.credentials import Authority, Peer
+from clusterd.server.handlers.record import Record
 from tests.clusterd.fake_files import FakeFiles
 from tests.clusterd.fake_network import FakeNetwork
 from transport.core import SilentLog

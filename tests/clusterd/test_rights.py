@@ -26,16 +26,16 @@ from clusterd.compat.pve2 import service as pve2
 from clusterd.compat.service import Credentials
 from clusterd.control.operations import OPERATIONS
 from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease, is_reserved_value
-from clusterd.control.server import connection
-from clusterd.control.server.credentials import Authority, Peer
 from clusterd.mount import filesystem
 from clusterd.mount.ownership import Ownership
+from clusterd.server.connections import connection
+from clusterd.server.connections.credentials import Authority, Peer
 from clusterd.web.changes import Changes
 from clusterd.web.routes import all_routes
 from tests.clusterd.compat.pve2 import test_service as pmxcfs
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.control.server.test_server import Raw
-from tests.clusterd.handlers.test_operations import IDENT, REQUESTS
+from tests.clusterd.server.connections.test_server import Raw
+from tests.clusterd.server.handlers.test_operations import IDENT, REQUESTS
 from tests.clusterd.web.api.conftest import Program
 from tests.clusterd.web.browser import Browser, FakeUsers
 from tests.harness.rights import MOUNT, PATHS, PVE2, ROLES, SOCKET, is_allowed

@@ -15,9 +15,9 @@ from tests.clusterd.compat.corosync.cmap import requests as cmap
 from tests.clusterd.compat.corosync.cmap.requests import request
 from tests.clusterd.compat.corosync.test_cpg import GROUP, fragment_request, join_request, multicast_request, named
 from tests.clusterd.compat.fake_client import FakeClient
-from tests.clusterd.handlers.group_world import Driven, turns
-from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster
+from tests.clusterd.server.handlers.group_world import Driven, turns
+from tests.clusterd.server.handlers.views import views_of
 from tests.fuzz.draws import Draws
 from tests.fuzz.mutation import changed
 from transport.core import SilentLog

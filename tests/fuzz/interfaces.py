@@ -9,10 +9,10 @@ from functools import cache
 from typing import Any
 
 from clusterd.control import frames
-from clusterd.control.server.connection import Connection
-from clusterd.control.server.server import ControlServer
-from clusterd.control.server.time_budget import READERS_REST, TimeBudget
-from clusterd.handlers.operations import OPERATIONS
+from clusterd.server.connections.connection import Connection
+from clusterd.server.connections.server import ControlServer
+from clusterd.server.connections.time_budget import READERS_REST, TimeBudget
+from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.fake import FakeBackend
 from tests.fuzz.draws import Draws
 from tests.fuzz.mutation import changed

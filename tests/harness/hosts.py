@@ -37,7 +37,7 @@ _PROGRAMS = {
     "clusterd-firewall": "clusterd.firewall",
     "clusterd-qnetd": "clusterd.qnetd",
     "clusterd-compat": "clusterd.compat.listener",
-    "pvecm": "clusterd.pvecm",
+    "pvecm": "clusterd.cli.pvecm",
 }
 _SERVICE = """
 import sys

@@ -244,12 +244,12 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "the-group-is-not-asked-for",
-        "clusterd/control/server/credentials.py",
+        "clusterd/server/connections/credentials.py",
         "            if gid == peer.gid or gid in peer.groups:\n",
         "            if gid in (None, peer.gid) or gid in peer.groups:\n",
         "X3",
         "Without a configured group, every local user may change things.",
-        harness="test:clusterd/control/server/test_credentials.py",
+        harness="test:clusterd/server/connections/test_credentials.py",
     ),
     Mutant(
         "left-and-joined-at-once",

@@ -13,8 +13,8 @@ from cfs.events import Outcome
 from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
 from clusterd.control.tree_steps import mark_of, mark_of_copy_ahead, step
-from clusterd.handlers.tree_stream import events
 from clusterd.node.node import Node
+from clusterd.server.handlers.tree_stream import events
 from quorum.events import Verdict
 from tests.sim.checkers.leases import ReportedVerdict
 from tests.sim.history import Call, StoreSample, Violation
@@ -83,7 +83,7 @@ class LocalSocket:
         return self._machine.process_number if self._machine.node is not None else None
 
     def follow(self, known: Mapping[str, Any] | None, first: bool) -> Iterator[Mapping[str, Any]]:
-        """Return the events that a client with a copy of the tree receives now (clusterd/handlers/tree_stream.py).
+        """Return the events that a client with a copy of the tree receives now (server/handlers/tree_stream.py).
 
         known: its last mark.  first: nothing has been sent on this connection yet.
         """

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import TypedDict
 
 from cfs.tree.permissions import is_private
-from clusterd.admission import password, web_users
+from clusterd.auth import password, web_users
 
 RIGHTS = ("user.cfg", "domains.cfg")
 """The files outside private directories with which Proxmox VE admits users."""

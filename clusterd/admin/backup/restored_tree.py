@@ -16,12 +16,12 @@ from cfs.tree.guests import parse_guest_path
 from cfs.tree.tree import Tree
 from clusterd.admin import ssh_keys
 from clusterd.admin.backup.archive import ArbiterAccount, Backup
-from clusterd.admission import rate_limit, tokens, web_users
-from clusterd.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.auth import rate_limit, tokens, web_users
 from clusterd.client import Failed
 from clusterd.config import held_guests
-from clusterd.handlers import certificate_paths
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS
+from clusterd.paths import AUTHORITY, AUTHORITY_KEY, CONFIGURATION, RENAMING, certificate_path, key_path
+from clusterd.server.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
 from quorum.device import credentials
 from quorum.device.credentials import DeviceCredentials
 from transport.errors import BadArgument
@@ -34,11 +34,11 @@ _PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
 def is_key(path: str) -> bool:
     """Return True for the keys with which the arbiter, browsers and Proxmox VE recognize a cluster or a node."""
     node = path.split("/")[1] if path.startswith("nodes/") else ""
-    own = certificate_paths.certificate_path(node), certificate_paths.key_path(node)
+    own = certificate_path(node), key_path(node)
     return path in (
         *own,
-        certificate_paths.AUTHORITY,
-        certificate_paths.AUTHORITY_KEY,
+        AUTHORITY,
+        AUTHORITY_KEY,
         credentials.PATH,
         web_users.SALT,
         *_PROXMOX_TICKET_KEYS,
@@ -47,7 +47,7 @@ def is_key(path: str) -> bool:
 
 def without_keys(backup: Backup) -> Backup:
     """Return the backup without what a restored cluster does not use: the original's keys, tokens and locks."""
-    outdated = tuple(f"{path}/" for path in (*_OUTDATED, certificate_paths.RENAMING))
+    outdated = tuple(f"{path}/" for path in (*_OUTDATED, RENAMING))
     files = {path: one for path, one in backup.files.items() if not (is_key(path) or f"{path}/".startswith(outdated))}
     return replace(backup, files=files, arbiter=arbiter_account(backup))
 
@@ -75,7 +75,7 @@ def build_tree(backup: Backup) -> StateImage:
     """Return the tree. Raises Failed if the backup's files do not form one."""
     entries: dict[str, Entry] = {}
     for path, file in without_keys(backup).files.items():
-        if path.partition("/")[0] != certificate_paths.CONFIGURATION:
+        if path.partition("/")[0] != CONFIGURATION:
             kind = DIRECTORY if file.directory else FILE
             content = _without_root_keys(backup) if path == AUTHORIZED_KEYS else file.data
             entries[path] = make_entry(

@@ -1,6 +1,6 @@
 """Resolves an interrupted join whose command is no longer running. The daemon or the next command calls this module.
 
-A join is complete when the cluster gives the new node its vote (clusterd/admission/admission.py). A node with a vote
+A join is complete when the cluster gives the new node its vote (server/admission/admission.py). A node with a vote
 keeps its new files. A node without a vote restores the previous files: immediately if it was removed, otherwise after
 JOIN_DEADLINE. If the vote was requested but no reply arrived, the node must first contact the other nodes.
 """
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from clusterd.admin.undo.file_swap import FileSwap
-from clusterd.admission.admission import JOIN_DEADLINE
 from clusterd.config.schema import ClusterConfig
+from clusterd.server.admission.admission import JOIN_DEADLINE
 from clusterd.state.node_paths import NodePaths
 from transport.core import Log
 

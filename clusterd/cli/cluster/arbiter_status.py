@@ -10,7 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from clusterd.cli.render import BAD, GOOD, facts, new_table
-from clusterd.handlers.device_summary import (
+from clusterd.health.device_summary import (
     cannot_write,
     describe_disk,
     describe_votes,
@@ -18,7 +18,7 @@ from clusterd.handlers.device_summary import (
     needed_holders,
     setup_command,
 )
-from clusterd.handlers.wording import join_names
+from clusterd.text import join_names
 
 if TYPE_CHECKING:
     from clusterd.control.responses.device import QuorumDevice

@@ -107,7 +107,7 @@ def _fingerprint(context: CommandContext) -> str:
 def token(context: CommandContext) -> int:
     from clusterd.admin import audit
     from clusterd.admin.join_info import format_member
-    from clusterd.admission import tokens
+    from clusterd.auth import tokens
 
     ttl = context["ttl"] or tokens.DEFAULT_TTL
     if ttl > tokens.MAX_TTL:
@@ -251,7 +251,7 @@ def _identity(plan: JoinPlan) -> str:
 def _secret(context: CommandContext, address: str, port: int) -> str:
     """Return the join token or the cluster's password, from an option or a prompt. Raises UsageError."""
     from clusterd.admin.https_client import check_reachable
-    from clusterd.admission import tokens
+    from clusterd.auth import tokens
 
     if context["token-file"] is not None:
         return _parse_token(read_secret(context["token-file"]))
@@ -268,7 +268,7 @@ def _secret(context: CommandContext, address: str, port: int) -> str:
 
 
 def _parse_token(text: str) -> str:
-    from clusterd.admission import tokens
+    from clusterd.auth import tokens
 
     token = text.strip().upper()
     if not tokens.is_token(token):
@@ -283,7 +283,7 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
     If none of these was given, the function asks the user.
     """
     from clusterd.admin.https_client import trust_fingerprint
-    from clusterd.admission import tokens
+    from clusterd.auth import tokens
 
     if context["fingerprint"] or known:
         return trust_fingerprint(context["fingerprint"] or known)
@@ -358,7 +358,7 @@ def _check_own_host(context: CommandContext) -> None:
 
 def change_password(context: CommandContext) -> int:
     from clusterd.admin import create
-    from clusterd.admission import password
+    from clusterd.auth import password
 
     with context.client() as client:
         check_may_change(client)

@@ -15,7 +15,7 @@ def read_new_password(file: str | None, prompt: str, names: Collection[str]) -> 
     names: publicly known names, such as the cluster's. They count as common words.
     Return "" if the file or the input is empty. Raises UsageError if the password in the file is too weak.
     """
-    from clusterd.admission.password import find_weakness
+    from clusterd.auth.password import find_weakness
 
     while True:
         secret = read_secret(file) if file is not None else prompt_new_secret(prompt)

@@ -27,7 +27,7 @@ _NOTHING = "There is nothing to recover: a majority of the nodes is online and s
 def recover(context: CommandContext) -> int:
     """Show the situation, ask for confirmation, and recover. Return 1 if any steps remain."""
     from clusterd.cli.hints import regain_quorum
-    from clusterd.handlers.problems import gives_way
+    from clusterd.health.problems import gives_way
 
     revision, dry_run = context["yes"], context["dry-run"] or False
     asks = revision is None and not dry_run

@@ -108,7 +108,7 @@ def _has_quorum(status: Status) -> bool:
 
 def missing_nodes(status: Status) -> list[str]:
     """Return which nodes are offline, and then which ones are not up to date; or else the arbiter's trouble."""
-    from clusterd.handlers.may_fail import describe_obstacle
+    from clusterd.health.may_fail import describe_obstacle
 
     current = set(status["store"]["durable_on"])
     missing = [f"{node['name']} is offline" for node in status["nodes"] if not node["online"]]
@@ -126,7 +126,7 @@ def find_missing(status: Status, options: QuorumOptions) -> list[str]:
 
     It may also restart if waiting would not help: all nodes are online and up to date, and the arbiter works.
     """
-    from clusterd.handlers.verdict import cluster_state
+    from clusterd.health.verdict import cluster_state
     from quorum.what_if import QuorumForecast
 
     current, missing = set(status["store"]["durable_on"]), missing_nodes(status)

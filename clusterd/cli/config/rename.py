@@ -10,7 +10,7 @@ from clusterd.cli.config import configure
 from clusterd.cli.context import CommandContext
 from clusterd.cli.steps import Steps
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NotFound, UsageError
-from clusterd.handlers.certificate_paths import RENAMING, certificate_path, key_path
+from clusterd.paths import RENAMING, certificate_path, key_path
 
 if TYPE_CHECKING:
     from collections.abc import Collection

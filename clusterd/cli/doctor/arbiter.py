@@ -22,8 +22,8 @@ ANSWER_TIMEOUT = 10.0
 def arbiter(facts: NodeFacts) -> Finding:
     from clusterd.admin.quorum_device import is_far
     from clusterd.client import ClientError, Denied, Timeout
-    from clusterd.handlers.device_summary import setup_command
-    from clusterd.handlers.problems import gives_way
+    from clusterd.health.device_summary import setup_command
+    from clusterd.health.problems import gives_way
     from clusterd.host.deadlines import call_within
 
     if facts.status is None:

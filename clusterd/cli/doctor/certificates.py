@@ -40,7 +40,7 @@ def certificates(facts: NodeFacts) -> Finding:
 
 def trust_store(facts: NodeFacts) -> Finding | None:
     """Look for the cluster's authority in the system's store. An earlier one counts too: a removed node has its key."""
-    from clusterd.handlers.certificate_paths import AUTHORITY
+    from clusterd.paths import AUTHORITY
 
     found = facts.query("files", [AUTHORITY]) if facts.status is not None and facts.is_host else None
     if not found or not found["files"] or facts.status is None:
@@ -69,8 +69,8 @@ def _check(client: Client) -> Finding:
 
     from clusterd.admin.certificate_renewal import read_certificates
     from clusterd.admin.certificates import RENEW_DAYS, days_left, is_signed_by, names_of
-    from clusterd.handlers.certificate_paths import own_certificate_path
     from clusterd.host.own_certificate import covers
+    from clusterd.paths import own_certificate_path
 
     found, _ = read_certificates(client)
     if found.authority is None:

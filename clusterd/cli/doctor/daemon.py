@@ -76,7 +76,7 @@ def quorum(facts: NodeFacts) -> Finding:
 
 def versions(facts: NodeFacts) -> Finding:
     """Check that all nodes have reported their versions. Differences are listed among the cluster's problems."""
-    from clusterd.handlers.clock_report import read_reports
+    from clusterd.health.clock_report import read_reports
 
     if facts.status is None:
         return skipped("no daemon")

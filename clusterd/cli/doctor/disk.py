@@ -9,7 +9,7 @@ from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped,
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import format_size, printable
 from clusterd.client.errors import Failed
-from clusterd.handlers.problems import disk_hint, disk_problem
+from clusterd.health.problems import disk_hint, disk_problem
 from clusterd.host import disk_probe
 
 _SYNCS = 20

@@ -210,7 +210,7 @@ def physical_interfaces(interface: str, net: Path = Path("/sys/class/net")) -> s
 
 def clocks(facts: NodeFacts) -> Finding:
     """Check that the other nodes have reported their clocks. Differences are listed among the cluster's problems."""
-    from clusterd.handlers.clock_report import read_reports
+    from clusterd.health.clock_report import read_reports
 
     if facts.status is None:
         return skipped("no daemon")

@@ -87,7 +87,7 @@ class NodeFacts:
     @cached_property
     def clock_reports(self) -> dict[str, list[Metric]] | None:
         """The nodes' reports about their versions and clocks from the last few minutes, by node name."""
-        from clusterd.handlers.clock_report import KEY
+        from clusterd.health.clock_report import KEY
 
         found = self.query("metrics", KEY, history=True) if self.status is not None else None
         if found is None:

@@ -12,7 +12,7 @@ def join_password(facts: NodeFacts) -> Finding:
 
     Only privileged users can check this.
     """
-    from clusterd.admission import password
+    from clusterd.auth import password
     from clusterd.client import ClientError, Denied, NotFound
 
     if facts.status is None:

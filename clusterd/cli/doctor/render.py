@@ -9,7 +9,7 @@ from rich.text import Text
 
 from clusterd.cli.doctor.finding import Finding
 from clusterd.cli.output import format_since
-from clusterd.handlers.problems import CHECK_TITLES
+from clusterd.health.problems import CHECK_TITLES
 
 
 def findings(rows: Iterable[tuple[str, Finding]]) -> Table:

@@ -84,7 +84,7 @@ def programs(facts: NodeFacts) -> Finding:
 
 def backup(facts: NodeFacts) -> Finding:
     """Check that the daily backup works, if it is enabled."""
-    from clusterd.handlers.problems import backup_problem
+    from clusterd.health.problems import backup_problem
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)

@@ -17,7 +17,7 @@ _OLD = "0.3."
 
 def old_nodes(facts: NodeFacts) -> Finding | None:
     """Name the nodes that still grant the old rights, once this node has been updated."""
-    from clusterd.handlers.clock_report import read_reports
+    from clusterd.health.clock_report import read_reports
 
     if facts.status is None or facts.status["node"]["version"].startswith(_OLD):
         return None

@@ -10,10 +10,10 @@ from clusterd.cli.active_config import load_active_config
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client.errors import Failed
-from clusterd.handlers.device_summary import missing_vote
-from clusterd.handlers.may_fail import describe_obstacle, describe_tolerance
-from clusterd.handlers.verdict import cluster_state
-from clusterd.handlers.wording import join_names, number_word
+from clusterd.health.device_summary import missing_vote
+from clusterd.health.may_fail import describe_obstacle, describe_tolerance
+from clusterd.health.verdict import cluster_state
+from clusterd.text import join_names, number_word
 from quorum.options import QuorumOptions
 from quorum.what_if import Kind, Outcome, QuorumForecast
 

@@ -8,7 +8,7 @@ from clusterd.config.defaults import WEB_PORT
 
 
 def _name(text: str) -> str:
-    from clusterd.admission.web_users import is_name
+    from clusterd.auth.web_users import is_name
 
     if not is_name(text):
         raise ValueError("expected up to 32 lowercase letters, digits, dots, hyphens and underscores")

@@ -12,7 +12,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.compat.listener.socket_names import find_holder
 from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.handlers.problems import warning
+from clusterd.health.problems import warning
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -12,10 +12,10 @@ from clusterd.cli.cluster.restart import missing_nodes
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client import Client, NotFound
-from clusterd.handlers import clock_report, running_version
-from clusterd.handlers.running_version import RunningVersion
-from clusterd.handlers.verdict import cluster_state
-from clusterd.handlers.wording import join_names
+from clusterd.health import clock_report, running_version
+from clusterd.health.running_version import RunningVersion
+from clusterd.health.verdict import cluster_state
+from clusterd.text import join_names
 from quorum.what_if import QuorumForecast
 
 if TYPE_CHECKING:

@@ -30,9 +30,9 @@ from clusterd.cli.web.setup_requests import IDLE, SetupRequests
 from clusterd.client import Client, ClientError, Failed, UsageError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.control.server.credentials import WEB_USER
 from clusterd.host import interfaces, proxmox
 from clusterd.host.sockets import listen
+from clusterd.server.connections.credentials import WEB_USER
 from clusterd.state.node_paths import require_root
 from transport.link.events import format_address
 

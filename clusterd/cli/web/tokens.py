@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from clusterd.admin import audit
-from clusterd.admission.web_users import TOKENS, ApiToken, new_secret, secret_digest, token_path
+from clusterd.auth.web_users import TOKENS, ApiToken, new_secret, secret_digest, token_path
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.web import records

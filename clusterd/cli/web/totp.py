@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 import time
 
-from clusterd.admission import totp
-from clusterd.admission.web_users import ADMIN, user_path
+from clusterd.auth import totp
+from clusterd.auth.web_users import ADMIN, user_path
 from clusterd.cli.cluster.join import format_qr
 from clusterd.cli.context import CommandContext
 from clusterd.cli.steps import is_interactive, read_code

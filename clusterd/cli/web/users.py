@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
-from clusterd.admission import totp, web_users
-from clusterd.admission.password import matches
-from clusterd.admission.web_users import ADMIN, USERS, user_file, user_path, user_role
+from clusterd.auth import totp, web_users
+from clusterd.auth.password import matches
+from clusterd.auth.web_users import ADMIN, USERS, user_file, user_path, user_role
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext
 from clusterd.cli.web import records

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from clusterd.compat.ipc.messages import request_id
 from clusterd.compat.ipc.rings import OutputRing, RequestRing
 from clusterd.compat.service import Credentials, GroupSession, IpcService, Session
-from clusterd.control.server.time_budget import TimeBudget
+from clusterd.server.connections.time_budget import TimeBudget
 from transport.core import Log
 
 MAX_QUEUED = 32 << 20

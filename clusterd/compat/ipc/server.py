@@ -20,8 +20,8 @@ from clusterd.compat.ipc.connection import Connection
 from clusterd.compat.ipc.handover import FILES, MAX_SIZE, Answer, Kind, Request, private_socket
 from clusterd.compat.programs import CompatServices, Refusal
 from clusterd.control import sockets
-from clusterd.control.server.credentials import peer_of
-from clusterd.control.server.time_budget import TimeBudget
+from clusterd.server.connections.credentials import peer_of
+from clusterd.server.connections.time_budget import TimeBudget
 from transport.core import Log
 from transport.errors import Refused, WireError
 from transport.io.failures import log_failure

@@ -2,7 +2,7 @@
 
 Root may use all requests. Members of the group `www-data`, such as Proxmox VE's web server, may only read, and only
 what the local socket and the mount let them read. A response contains either data or a negative errno. The texts of
-special files, such as `.members`, come from clusterd/handlers/special_files.py.
+special files, such as `.members`, come from clusterd/server/handlers/special_files.py.
 
 Sources: PVE::Cluster, which sends the requests, and pmxcfs's server.c.
 """
@@ -29,10 +29,10 @@ from clusterd.compat.ipc.messages import REQUEST_HEADER, RESPONSE_HEADER, reques
 from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
 from clusterd.control.requests import MAX_ENTRIES
-from clusterd.control.server.credentials import Peer
-from clusterd.handlers.node_values import RESERVED
-from clusterd.handlers.record import tag_of_note
 from clusterd.host import proxmox
+from clusterd.server.connections.credentials import Peer
+from clusterd.server.handlers.node_values import RESERVED
+from clusterd.server.handlers.record import tag_of_note
 from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge
 
 if TYPE_CHECKING:

@@ -68,7 +68,7 @@ class Mark(TypedDict):
 
 
 class FollowEvent(TypedDict, total=False):
-    """An event in the tree stream. It has exactly one of these fields (see clusterd/handlers/tree_stream.py)."""
+    """An event in the tree stream. It has exactly one of these fields (see clusterd/server/handlers/tree_stream.py)."""
 
     whole: bool
     gone: list[str]

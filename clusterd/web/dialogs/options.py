@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from starlette.requests import Request
 
-from clusterd.admission.password import MIN_PASSWORD
+from clusterd.auth.password import MIN_PASSWORD
 from clusterd.client import AsyncClient
 from clusterd.config.parser import ConfigError
 from clusterd.control.responses.status import Status

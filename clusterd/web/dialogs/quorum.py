@@ -8,7 +8,7 @@ from starlette.requests import Request
 
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
-from clusterd.handlers.wording import join_names
+from clusterd.text import join_names
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from quorum.device.types import DEFAULT_PORT
 

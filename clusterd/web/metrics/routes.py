@@ -15,9 +15,9 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
 from clusterd.client import AsyncClient, ClientError
-from clusterd.handlers.certificate_paths import certificate_path
 from clusterd.host import extensions
 from clusterd.host.tls import certificate_end
+from clusterd.paths import certificate_path
 from clusterd.web.callers import Callers
 from clusterd.web.endpoints import endpoint
 from clusterd.web.metrics.cluster import cluster_metrics

@@ -9,7 +9,7 @@ from pydantic import BaseModel, ValidationError
 
 from clusterd.admin import join_info
 from clusterd.admin.host_requests import Create, Join
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 from clusterd.client import UsageError
 from clusterd.control.errors import first_problem
 

@@ -9,7 +9,7 @@ import time
 from starlette.requests import Request
 from starlette.responses import Response
 
-from clusterd.admission.rate_limit import Attempts
+from clusterd.auth.rate_limit import Attempts
 from clusterd.client import Denied
 from clusterd.web.requests import address_of
 

@@ -42,7 +42,7 @@ class AccountPage:
                 return response
         if session.get("totp"):
             return {"enabled": True, "error": error}
-        from clusterd.admission import totp  # only this page needs the 8 MB of cryptography
+        from clusterd.auth import totp  # only this page needs the 8 MB of cryptography
 
         factor = totp.Factor(key) if key else totp.new_factor()
         uri = factor.format_uri(session["user"], status["cluster"]["name"])

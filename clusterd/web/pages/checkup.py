@@ -13,7 +13,7 @@ from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
-from clusterd.handlers.problems import CHECK_TITLES
+from clusterd.health.problems import CHECK_TITLES
 from clusterd.web.commands import Commands, read_answer
 from clusterd.web.pages.change import caller_of
 

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.admin.join_info import format_member
-from clusterd.admission.tokens import token_path
+from clusterd.auth.tokens import token_path
 from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.web.commands import Commands

@@ -10,8 +10,8 @@ from starlette.requests import Request
 from cfs.node_status.metrics import NODE_KEY, NodeSample
 from clusterd.client import AsyncClient, Failed, NotFound
 from clusterd.control.responses.status import Node, Status
-from clusterd.handlers import clock_report, running_version
-from clusterd.handlers.running_version import RunningVersion
+from clusterd.health import clock_report, running_version
+from clusterd.health.running_version import RunningVersion
 from clusterd.web.absence import silent_since
 from clusterd.web.advice import describe_arbiter
 from clusterd.web.charts import read_charts

@@ -12,8 +12,8 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient, ClientError, NotFound
 from clusterd.config.parser import ConfigError
 from clusterd.control.responses.status import Status
-from clusterd.handlers.certificate_paths import AUTHORITY, certificate_path, own_certificate_path
 from clusterd.host.tls import certificate_end
+from clusterd.paths import AUTHORITY, certificate_path, own_certificate_path
 from clusterd.web.certificate_clients import find_own, read_token_uses
 from clusterd.web.commands import Caller, Commands
 from clusterd.web.pages.change import caller_of

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient
 from clusterd.control.log_kinds import EVENTS
 from clusterd.control.responses.status import Status
-from clusterd.handlers.wording import join_names
+from clusterd.text import join_names
 from clusterd.web.advice import describe_arbiter, find_missing, suggest_growth
 
 SHOWN = 10

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
-from clusterd.admission.sessions import Ticket
+from clusterd.auth.sessions import Ticket
 from clusterd.client import AsyncClient, ClientError, Denied
 from clusterd.control.responses.status import Status
 from clusterd.host.extensions import read_full_status

@@ -1,4 +1,4 @@
-// Shows a terminal, and sends keys to it. clusterd/terminal/messages.py lists the messages.
+// Shows a terminal, and sends keys to it. clusterd/web/terminal/messages.py lists the messages.
 import {HISTORY, Screen} from "./screen.js";
 
 const BASIC = ["#2b3037", "#ff7b80", "#7ed491", "#e7b75f", "#7fb4f5", "#d79bf0", "#63cdd6", "#d5dae0",

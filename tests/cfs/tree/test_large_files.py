@@ -22,7 +22,7 @@ DATA = bytes(range(256)) * 4000
 
 
 def upload(path: str, data: bytes = DATA) -> list[Operation]:
-    """Return the operations of an upload, as clusterd/handlers/writes.py sends them."""
+    """Return the operations of an upload, as clusterd/server/handlers/writes.py sends them."""
     ident = fresh_id()
     chunks = [
         op(Kind.STAGE, path, data[start : start + INLINE_BYTES], offset=start, staging=ident)

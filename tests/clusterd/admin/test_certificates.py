@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 
 from clusterd.admin import certificate_renewal, certificates
 from clusterd.admin.certificate_renewal import TreeCertificates, plan_renewal
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 
 NOW = dt.datetime(2026, 12, 23, tzinfo=dt.UTC)
 NODES = {"hp1": ["10.0.0.1", "10.1.0.1"], "hp2": ["10.0.0.2", "10.1.0.2"]}

@@ -19,11 +19,11 @@ import pytest
 from clusterd.admin import certificates, https_client
 from clusterd.admin.https_client import HttpsClient, check_reachable, find_port, trust_fingerprint
 from clusterd.admin.join_info import JoinInfo
-from clusterd.admission import tokens
-from clusterd.admission.checks import JOIN_VERSION
+from clusterd.auth import tokens
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Denied, Failed, UsageError
 from clusterd.host import proxmox
+from clusterd.server.admission.checks import JOIN_VERSION
 
 NOW = dt.datetime.now(dt.UTC)
 AUTHORITY = certificates.create_authority("prod", NOW)

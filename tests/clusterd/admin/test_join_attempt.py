@@ -20,13 +20,13 @@ from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes.service import Started
 from clusterd.admin.undo import guard
 from clusterd.admin.undo.file_swap import FileSwap
-from clusterd.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
-from clusterd.admission.checks import JOIN_VERSION
 from clusterd.client import ConfigRefused, Conflict, Denied, Failed, NoDaemon, NotFound, OutcomeUnknown
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
+from clusterd.server.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
+from clusterd.server.admission.checks import JOIN_VERSION
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.config.samples import BASE, config_of, node, nodelist
 

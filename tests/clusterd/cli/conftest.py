@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from clusterd.cli.main import main
-from clusterd.handlers.operations import OPERATIONS
+from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.conftest import ServedNode
 
 

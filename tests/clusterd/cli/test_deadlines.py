@@ -18,10 +18,10 @@ import pytest
 from clusterd.cli.grammar import COMMANDS
 from clusterd.cli.main import main
 from clusterd.cli.parse import parse
+from clusterd.cli.pvecm.__main__ import main as pvecm
 from clusterd.cli.specs.pvecm import COMMANDS as PVECM
 from clusterd.client import Client, NoDaemon, Timeout
 from clusterd.control import frames, sockets
-from clusterd.pvecm.__main__ import main as pvecm
 from clusterd.qnetd import local_client
 from clusterd.qnetd.__main__ import main as qnetd
 from guests.cli.qm import COMMANDS as QM
@@ -157,7 +157,7 @@ def test_a_subscription_that_is_not_confirmed_or_not_served_ends(
 def test_no_command_runs_a_program_or_resolves_a_name_without_a_deadline() -> None:
     """Such calls belong in clusterd/host/deadlines.py, or need a timeout."""
     unlimited = {"subprocess.run", "subprocess.call", "subprocess.check_output", "socket.getaddrinfo", "socket.getfqdn"}
-    folders = ("clusterd/cli", "clusterd/admin", "clusterd/pvecm", "clusterd/lab", "clusterd/qnetd", "guests/cli")
+    folders = ("clusterd/cli", "clusterd/admin", "clusterd/cli/pvecm", "clusterd/lab", "clusterd/qnetd", "guests/cli")
     texts = {path: path.read_text() for folder in folders for path in (ROOT / folder).rglob("*.py")}
     found = [
         f"{path}:{call.lineno}"

@@ -16,7 +16,7 @@ import pytest
 
 from clusterd.admin import certificate_renewal
 from clusterd.admin.processes import service
-from clusterd.admission.password import password_file
+from clusterd.auth.password import password_file
 from clusterd.cli.context import CommandContext
 from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, network, password, run, services
 from clusterd.cli.doctor.node_facts import NodeFacts

@@ -8,7 +8,7 @@ import pytest
 
 from clusterd.cli.render import to_text
 from clusterd.cli.status.update import UpdateReport
-from clusterd.handlers.running_version import RunningVersion
+from clusterd.health.running_version import RunningVersion
 from quorum.options import QuorumOptions
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.fake import FakeBackend

@@ -31,8 +31,8 @@ from clusterd.client import (
     protocol,
 )
 from clusterd.control import frames, sockets
-from clusterd.control.server.connection import Connection
-from clusterd.control.server.uploads import PIECE_BYTES
+from clusterd.server.connections.connection import Connection
+from clusterd.server.connections.uploads import PIECE_BYTES
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import UNKNOWN
 from transport import errors

@@ -9,8 +9,8 @@ import pytest
 
 from clusterd.compat import fencing
 from clusterd.compat.fencing import FencingPrograms
-from tests.clusterd.handlers.config_clients import Socket, formed
 from tests.clusterd.memory import MemoryCluster, config_text
+from tests.clusterd.server.handlers.config_clients import Socket, formed
 from transport.core import SilentLog
 
 FENCER = b"stonith-ng\0"

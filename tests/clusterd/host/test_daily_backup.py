@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.handlers.problems import backup_problem
+from clusterd.health.problems import backup_problem
 from clusterd.host import daily_backup
 
 

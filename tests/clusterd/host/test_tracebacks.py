@@ -26,7 +26,7 @@ SERVICES = {  # name -> module, arguments, and a function that the process calls
     "clusterd-mount": ("clusterd.mount.__main__", "", "clusterd.host.systemd:Notifier"),
     "clusterd-web": ("clusterd.web.__main__", "", "clusterd.host.sockets:listen"),
     "setup page": ("clusterd.web.new_host.__main__", "0 0", "clusterd.web.limits:LimitedSocket"),
-    "clusterd-terminal": ("clusterd.terminal.__main__", "", "clusterd.terminal.messages:Opening.parse"),
+    "clusterd-terminal": ("clusterd.web.terminal.__main__", "", "clusterd.web.terminal.messages:Opening.parse"),
     "clusterd-firewall": ("clusterd.firewall.__main__", "", "clusterd.firewall.host:watch_rules"),
     "clusterd-compat": ("clusterd.compat.listener.__main__", "pve2", "clusterd.host.systemd:Notifier"),
     "clusterd-qnetd": ("clusterd.qnetd.__main__", "", "clusterd.host.sockets:listen"),
@@ -35,8 +35,8 @@ SERVICES = {  # name -> module, arguments, and a function that the process calls
 }
 COMMANDS = {  # these keep Python's own format
     "clusterctl": ("clusterd.cli.__main__", "status", "clusterd.cli.parse:parse"),
-    "pvecm": ("clusterd.pvecm.__main__", "status", "clusterd.pvecm.parse:find"),
-    "qm": ("guests.cli.qm", "list", "clusterd.pvecm.parse:find"),
+    "pvecm": ("clusterd.cli.pvecm.__main__", "status", "clusterd.cli.pvecm.parse:find"),
+    "qm": ("guests.cli.qm", "list", "clusterd.cli.pvecm.parse:find"),
     "guest": ("guests.__main__", "qemu", "guests.qemu.starter:become_qemu"),
     "power button": ("guests.__main__", "power-off", "guests.qemu.starter:power_off"),
 }

@@ -14,10 +14,10 @@ from clusterd.client.errors import from_wire
 from clusterd.control.errors import describe
 from clusterd.control.requests import Part
 from clusterd.control.tree_steps import mark_of, step
-from clusterd.handlers.tree_operations import transaction
-from clusterd.handlers.tree_stream import events
 from clusterd.mount.daemon_client import failure_of
 from clusterd.mount.events import Failure, Fetch, KernelChange
+from clusterd.server.handlers.tree_operations import transaction
+from clusterd.server.handlers.tree_stream import events
 from tests.cfs.building import fresh_id, op, run
 from tests.clusterd.mount.vfs import Vfs
 from transport.errors import NoQuorum

@@ -209,7 +209,7 @@ def test_a_file_renamed_over_a_draft_replaces_it(store: Store) -> None:
 
 
 def test_a_new_configuration_is_in_the_store_before_its_rename(store: Store) -> None:
-    """The daemon recognizes a refused join by a plain rename (clusterd/handlers/foreign_joins.py)."""
+    """The daemon recognizes a refused join by a plain rename (clusterd/server/handlers/foreign_joins.py)."""
     mount = draft(store.mount())
     mount.held = []
     begun(mount, mount.rename(DRAFT, "corosync.conf"))

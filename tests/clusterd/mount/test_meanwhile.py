@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from clusterd.control.tree_steps import mark_of, step
-from clusterd.handlers.tree_stream import events
 from clusterd.mount.events import Failure
 from clusterd.mount.fuse import requests
 from clusterd.mount.fuse.replies import Opened
+from clusterd.server.handlers.tree_stream import events
 from tests.cfs.building import mkdir, mv, put, rm
 from tests.clusterd.mount.daemon import Store
 from tests.clusterd.mount.kernel_model import ENTRY, Ask, Call

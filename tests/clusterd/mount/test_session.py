@@ -16,10 +16,10 @@ from clusterd.control import frames
 from clusterd.control.codes import PROTOCOL
 from clusterd.control.errors import ConfigRefused, describe
 from clusterd.control.tree_steps import mark_of, step
-from clusterd.handlers.tree_stream import PIECE, events
 from clusterd.mount import daemon_client
 from clusterd.mount.daemon_client import DaemonClient
 from clusterd.mount.events import Failure, Fetch, KernelChange
+from clusterd.server.handlers.tree_stream import PIECE, events
 from tests.cfs.building import put
 from tests.clusterd.mount.daemon import Store
 from tests.clusterd.mount.test_filesystem import ME, begun

@@ -6,8 +6,8 @@ import pytest
 
 from cfs.tree.operations import Kind, Operation
 from clusterd.control.errors import ConfigRefused
-from clusterd.handlers.device import device_status
 from clusterd.reconfig.agreement import ChangeKind
+from clusterd.server.handlers.device import device_status
 from quorum.events import Verdict
 from tests.clusterd.arbitrated import ArbitratedCluster, device_section
 from tests.clusterd.memory import config_text

@@ -10,8 +10,8 @@ from cfs.errors import DiskFailed, Exists
 from cfs.tree import leases, locks
 from cfs.tree.operations import Flag, Kind, Operation
 from clusterd.node.events import LeaseUpdate
-from tests.clusterd.handlers.config_clients import Socket
 from tests.clusterd.memory import MemoryCluster
+from tests.clusterd.server.handlers.config_clients import Socket
 from transport.errors import NoQuorum
 
 NAME = "backup"

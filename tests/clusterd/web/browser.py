@@ -8,7 +8,7 @@ from collections.abc import Callable
 from starlette.testclient import TestClient
 
 from clusterd.client import AsyncClient
-from clusterd.control.server.credentials import WebUser
+from clusterd.server.connections.credentials import WebUser
 from clusterd.web.app import make_app
 from clusterd.web.callers import COOKIE
 from clusterd.web.changes import Changes

@@ -14,11 +14,11 @@ from typing import Any
 
 from cfs.errors import NoSuchEntry
 from clusterd.client import Client
-from clusterd.control.server.server import ControlServer
-from clusterd.handlers import clock_report, link_report, running_version
-from clusterd.handlers.operations import OPERATIONS
-from clusterd.handlers.problems import error, warning
-from clusterd.handlers.running_version import RunningVersion
+from clusterd.health import clock_report, link_report, running_version
+from clusterd.health.problems import error, warning
+from clusterd.health.running_version import RunningVersion
+from clusterd.server.connections.server import ControlServer
+from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.fake import FakeBackend
 from tests.clusterd.web.browser import Browser, FakeUsers
 from transport.core import SilentLog

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from clusterd.admin import certificates
-from clusterd.admission.tokens import token_path
+from clusterd.auth.tokens import token_path
 from clusterd.client import Client
 from clusterd.web import invitations
 from clusterd.web.new_host.forms import find_invitation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clusterd.handlers.operations import OPERATIONS
+from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.web.invented import InventedCluster, served
 
 

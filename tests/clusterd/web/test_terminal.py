@@ -18,9 +18,9 @@ from starlette.websockets import WebSocketDisconnect
 
 from clusterd.admin.certificates import create_authority, create_node_certificate
 from clusterd.client import Client
-from clusterd.control.server.credentials import WebUser
 from clusterd.host.tls import load_certificate
-from clusterd.web import terminal
+from clusterd.server.connections.credentials import WebUser
+from clusterd.web.terminal import relay as terminal
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import ORIGIN, Browser, FakeUsers
 

@@ -97,7 +97,7 @@ class Deadline(float):
 
 
 if "CLUSTERD_JOIN_PATIENCE" in os.environ:
-    from clusterd.admission import admission
+    from clusterd.server.admission import admission
 
     admission.JOIN_DEADLINE = Deadline(admission.JOIN_DEADLINE)
 if "CUT_AT" in os.environ:

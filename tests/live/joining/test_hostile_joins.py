@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from clusterd.admission.guesses import FREE_ADDRESSES
+from clusterd.server.admission.guesses import FREE_ADDRESSES
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 

@@ -8,7 +8,7 @@ from unittest import mock
 
 from clusterd import __main__ as clusterd_main
 from clusterd.control.responses.status import Links
-from clusterd.handlers.status import NodeViews
+from clusterd.server.handlers.status import NodeViews
 
 _links = NodeViews.links
 

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(120)]
 
 def pvecm(cluster: Cluster, node: int, command: str) -> tuple[int, list[str]]:
     done = subprocess.run(
-        [sys.executable, "-m", "clusterd.pvecm", command],
+        [sys.executable, "-m", "clusterd.cli.pvecm", command],
         cwd=ROOT,
         env={**os.environ, "CLUSTERD_SOCKET": cluster.lab.socket(node)},
         capture_output=True,

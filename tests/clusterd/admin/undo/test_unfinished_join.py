@@ -11,8 +11,8 @@ import pytest
 
 from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.admin.undo.unfinished_join import UnfinishedJoin, restore_at_start
-from clusterd.admission.admission import JOIN_DEADLINE
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.server.admission.admission import JOIN_DEADLINE
 from tests.clusterd.admin.undo.test_file_swap import join, node, seen
 from tests.clusterd.config.samples import three
 from tests.harness.processes import ROOT

@@ -9,7 +9,7 @@ import pytest
 
 from clusterd.admin import certificate_renewal, certificates
 from clusterd.admin.join import JoinAttempt
-from clusterd.admission import tokens
+from clusterd.auth import tokens
 from clusterd.cli import steps
 from clusterd.client import Denied, Failed
 from clusterd.client.errors import from_wire

@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from clusterd.admin import certificate_renewal, leave, quorum_device
-from clusterd.admission import tokens, totp
-from clusterd.admission.web_users import SALT
+from clusterd.auth import tokens, totp
+from clusterd.auth.web_users import SALT
 from clusterd.client import Client, Failed, NotFound
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
-from clusterd.handlers.certificate_paths import AUTHORITY, AUTHORITY_KEY, RENAMING
 from clusterd.host import disk_probe
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS
+from clusterd.paths import AUTHORITY, AUTHORITY_KEY, RENAMING
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode

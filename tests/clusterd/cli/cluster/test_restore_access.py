@@ -18,7 +18,7 @@ from clusterd.admin.backup import archive, encryption, new_host, restored_tree, 
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.certificate_renewal import renew_certificates
 from clusterd.admin.processes import service
-from clusterd.admission.web_users import SALT, ApiToken
+from clusterd.auth.web_users import SALT, ApiToken
 from clusterd.client import Client, Failed
 from clusterd.host import disk_probe
 from clusterd.state.node_paths import NodePaths

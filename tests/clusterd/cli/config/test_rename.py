@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from clusterd.control.errors import ConfigRefused
-from clusterd.handlers.certificate_paths import RENAMING
+from clusterd.paths import RENAMING
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG

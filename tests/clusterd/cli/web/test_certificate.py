@@ -12,11 +12,11 @@ from cryptography.hazmat.primitives import serialization
 
 from clusterd.admin import own_certificate
 from clusterd.admin.certificates import CertificatePair
-from clusterd.admission.web_users import TOKEN_USES
+from clusterd.auth.web_users import TOKEN_USES
 from clusterd.cli.files.restoring import exclusion_reason
 from clusterd.client import Client
-from clusterd.handlers.own_certificate_check import OwnCertificateCheck
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, load_own_certificate
+from clusterd.server.handlers.own_certificate_check import OwnCertificateCheck
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers

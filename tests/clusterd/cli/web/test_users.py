@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admission import password, totp
-from clusterd.admission.web_users import ApiToken, token_path, user_path, user_role
+from clusterd.auth import password, totp
+from clusterd.auth.web_users import ApiToken, token_path, user_path, user_role
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.harness.totp import code_of

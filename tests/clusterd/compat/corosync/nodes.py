@@ -13,8 +13,8 @@ from clusterd.compat.programs import CompatServices
 from clusterd.compat.service import IpcService, Session
 from clusterd.compat.table import SERVICES
 from tests.clusterd.compat.fake_client import FakeClient
-from tests.clusterd.handlers.views import views_of
 from tests.clusterd.memory import MemoryCluster
+from tests.clusterd.server.handlers.views import views_of
 from transport.core import SilentLog
 
 PADDED = b"\xaa\xbb\xcc\xdd"  # clients send garbage as padding

@@ -15,7 +15,7 @@ from clusterd.compat.corosync.cpg import Cpg, CpgSession
 from clusterd.compat.ipc.messages import CsError
 from clusterd.compat.programs import CompatServices
 from tests.clusterd.compat.fake_client import FakeClient
-from tests.clusterd.handlers.group_world import World, turns
+from tests.clusterd.server.handlers.group_world import World, turns
 from transport.core import SilentLog
 from transport.groups import GroupChange, GroupMessage, Member, Reason
 

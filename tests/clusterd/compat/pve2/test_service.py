@@ -17,10 +17,10 @@ from clusterd.compat.ipc.messages import RESPONSE_HEADER
 from clusterd.compat.pve2 import guest_properties
 from clusterd.compat.pve2.service import Pve2
 from clusterd.compat.service import Credentials
-from clusterd.control.server.credentials import Authority
+from clusterd.server.connections.credentials import Authority
 from tests.clusterd.compat.fake_client import FakeClient
-from tests.clusterd.handlers.test_node_values import Wired
 from tests.clusterd.memory import MemoryCluster
+from tests.clusterd.server.handlers.test_node_values import Wired
 
 VERSION, MEMBERS, GUESTS, SET, GET, CONFIG, LOG, READ_LOG, UNUSED, RRD, PROPERTY, TOKEN, PROPERTIES = range(1, 14)
 READER = grp.getgrnam("www-data").gr_gid

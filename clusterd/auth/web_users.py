@@ -1,0 +1,116 @@
+"""Stores the users of the web interface and the API, with their roles and secrets.
+
+`admin` is always a user. Its password is the cluster's password (password.py). The tree contains a JSON file for each
+other user and for each API token:
+
+    priv/web/users/NAME    the fields of a password file, and "role"
+    priv/web/tokens/NAME   {"digest" of the secret, "role", "by": creator, "created" and "expires": Unix time or null}
+
+An API token has the form `NAME:SECRET`. The secret has 16 random bytes, so it cannot be guessed, and a fast digest is
+enough.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import json
+import os
+import re
+from typing import Any, NamedTuple
+
+from clusterd.auth import password
+from clusterd.server.connections.credentials import Role
+
+ADMIN = "admin"
+FOLDER = "priv/web"
+USERS, TOKENS = f"{FOLDER}/users", f"{FOLDER}/tokens"
+SALT = f"{FOLDER}/session-salt"
+"""Random bytes on which the signatures of session tickets depend (session_keys.py)."""
+TOKEN_USES = "clusterd/token-uses"
+"""The status value in which each node publishes when it has last accepted each API token: name -> Unix time."""
+ROLES: tuple[Role, ...] = ("viewer", "admin")
+"""viewer: may read everything except private files. admin: may do what root may do with the cluster."""
+_NAME = re.compile("[a-z][a-z0-9_.-]{0,31}")
+_SECRET = 16
+
+
+def is_name(text: str) -> bool:
+    """Return True if the text can be the name of a user or an API token."""
+    return _NAME.fullmatch(text) is not None
+
+
+def user_path(name: str) -> str:
+    """Return the path of the file with a user's password."""
+    return password.PATH if name == ADMIN else f"{USERS}/{name}"
+
+
+def user_file(secret: str, role: Role) -> bytes:
+    """Return the content of the file for a user with this password."""
+    record: dict[str, Any] = json.loads(password.password_file(secret))
+    return json.dumps({**record, "role": role}).encode() + b"\n"
+
+
+def user_role(name: str, file: bytes) -> Role | None:
+    """Return the role in a user's file, or None if the file is damaged."""
+    return "admin" if name == ADMIN else _role(_fields(file))
+
+
+class ApiToken(NamedTuple):
+    """An API token as stored. expires: Unix time, or None."""
+
+    digest: str
+    role: Role
+    by: str
+    created: float
+    expires: float | None
+
+    @classmethod
+    def read(cls, file: bytes) -> ApiToken | None:
+        """Return the token in a file, or None if the file is damaged."""
+        fields = _fields(file)
+        role = _role(fields)
+        try:
+            expires = None if fields["expires"] is None else float(fields["expires"])
+            digest = bytes.fromhex(fields["digest"]).hex()
+            return role and cls(digest, role, str(fields["by"]), float(fields["created"]), expires)
+        except (KeyError, TypeError, ValueError, OverflowError):
+            return None
+
+    def encode(self) -> bytes:
+        return json.dumps(self._asdict()).encode() + b"\n"
+
+    def accepts(self, secret: str, now: float) -> bool:
+        """Return True if this is the token's secret and the token has not expired. now: Unix time."""
+        return hmac.compare_digest(self.digest, secret_digest(secret)) and (self.expires is None or now < self.expires)
+
+
+def token_path(name: str) -> str:
+    return f"{TOKENS}/{name}"
+
+
+def decode_token_uses(data: bytes) -> dict[str, float]:
+    """Decode a node's status value TOKEN_USES. Ignore what is not valid."""
+    return {name: float(then) for name, then in _fields(data).items() if isinstance(then, int) and abs(then) < 1 << 63}
+
+
+def new_secret() -> str:
+    """Return a new secret, for an API token or a one-time link."""
+    return base64.b32encode(os.urandom(_SECRET)).decode().rstrip("=")
+
+
+def secret_digest(secret: str) -> str:
+    return hashlib.sha256(f"clusterd web {secret}".encode("utf-8", "surrogateescape")).hexdigest()
+
+
+def _fields(file: bytes) -> dict[str, Any]:
+    try:
+        fields = json.loads(file)
+    except (ValueError, RecursionError):
+        return {}
+    return fields if isinstance(fields, dict) else {}
+
+
+def _role(fields: dict[str, Any]) -> Role | None:
+    return next((role for role in ROLES if role == fields.get("role")), None)

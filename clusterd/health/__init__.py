@@ -1,0 +1,1 @@
+"""Judges the state of a cluster: its problems, its verdict, and which failures it survives."""

@@ -1,0 +1,193 @@
+"""Describes what the arbiter means for the cluster now, for `clusterctl status`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from clusterd.health.may_fail import describe_tolerance
+from clusterd.health.problems import error, warning
+from clusterd.text import join_names
+from quorum.device.types import DEFAULT_PORT
+from transport.witness import EXPLANATIONS, Reason
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.device import QuorumDevice, WitnessInfo
+    from clusterd.control.responses.status import Node, Problem, Status
+
+PATIENCE = 3.0
+"""Seconds without a connection after which it is reported."""
+CHECK = "arbiter"
+"""The name of the problems, and of the check of `clusterctl doctor`."""
+_MAX_CAUSE = 200
+_REASONS = {reason.name.lower(): f"it {text}" for reason, text in EXPLANATIONS.items()}
+
+
+def summarize(status: Status) -> str:
+    """Return a summary that includes the arbiter, or "" if votes alone describe the situation."""
+    device, quorum = status.get("qdevice"), status["quorum"]
+    if device is None or not device["host"] or not device["votes"] or not quorum["members"]:
+        return ""
+    here = f"{len(quorum['members'])} of {len(status['nodes'])} nodes"
+    if not quorum["quorate"]:
+        reason = missing_vote(status, device)
+        return f"Not quorate: {here}, and no vote from the arbiter: {reason}." if reason else ""
+    if not status["store"]["writable"]:
+        return ""
+    if not device["casting"]:
+        return f"Quorate: {here}, without the arbiter. {describe_tolerance(status, after_list=True)}"
+    if not status["may_fail"]["nodes"] and status["may_fail"]["arbiter"]:  # it votes, but is of no use
+        return f"Quorate: {here}. {describe_tolerance(status, after_list=True)}"
+    return f"Quorate: {here} and the arbiter. {describe_tolerance(status, after_list=True, with_arbiter=True)}"
+
+
+def nodes_without_arbiter(status: Status) -> list[Node]:
+    """Return the online nodes that have no vote from the arbiter themselves. They count the vote of the others."""
+    return [node for node in status["nodes"] if node["online"] and "NV" in (node.get("qdevice") or "").split(",")]
+
+
+def missing_vote(status: Status, device: QuorumDevice) -> str:
+    """Return why the arbiter does not vote for this part of the cluster, or "" if it does."""
+    if device["state"] != "connected":
+        return device["reason"] or "it does not answer"
+    witness = device["witness"]
+    if device["casting"] or witness is None:
+        return ""
+    if witness["reason"] == "no_holder":
+        return _missing_writes(status, witness)
+    soon = f" (for {witness['wait_s']:.0f} s)" if witness["wait_s"] >= 1 else ""
+    return _REASONS.get(witness["reason"] or "", "") + soon
+
+
+def _missing_writes(status: Status, witness: WitnessInfo) -> str:
+    if failed := _holders_with_failed_disks(status, witness):
+        return f"the newest writes are only on {join_names(failed)}, which cannot write to its disk"
+    here = set(status["quorum"]["members"])
+    away = _names(status, [node for node in witness["holders"] if node not in here])
+    if away:
+        return (
+            f"the newest writes are on {join_names(away, ' or ')}, which {'is' if len(away) == 1 else 'are'} not here"
+        )
+    lost = join_names(_names(status, witness["holders"]), " or ") if witness["holders"] else "another node"
+    return f"the newest writes were on {lost}, whose store is damaged or missing"
+
+
+def _holders_with_failed_disks(status: Status, witness: WitnessInfo) -> list[str]:
+    """Return the holders that are running, but cannot join this ring."""
+    holders = [node for node in status["nodes"] if node["id"] in witness["holders"]]
+    return [node["name"] for node in holders if node.get("gives_way") == "disk_failed"]
+
+
+def needed_holders(status: Status, device: QuorumDevice) -> list[str]:
+    """Return the nodes without which the others cannot continue.
+
+    A majority has all writes, whatever the arbiter has recorded before.
+    """
+    votes = sum(node["votes"] for node in status["nodes"])
+    here = sum(node["votes"] for node in status["nodes"] if node["online"])
+    if device["witness"] is None or 2 * here > votes:
+        return []
+    return _names(status, device["witness"]["holders"])
+
+
+def describe_votes(status: Status, device: QuorumDevice) -> str:
+    """Return the number of the device's votes, and the reason if it has none."""
+    if device["votes"]:
+        return str(device["votes"])
+    if sum(node["votes"] for node in status["nodes"]) % 2:
+        return "0: it stands by, because the nodes need none"
+    return "0: it gets its vote a few seconds after a change of nodes"
+
+
+def _names(status: Status, nodes: Sequence[int]) -> list[str]:
+    names = {node["id"]: node["name"] for node in status["nodes"]}
+    return [names.get(node, f"node {node}") for node in nodes]
+
+
+def witness_problem(status: Status, repair_hint: str | None = None) -> Problem | None:
+    """Return the problem if this part of the cluster lacks the newest writes, or the arbiter cannot tell.
+
+    repair_hint: what to do if they were in the damaged store of a member.
+    """
+    device = status.get("qdevice")
+    witness = None if device is None else device["witness"]
+    if device is None or witness is None or status["store"]["writable"]:
+        return None
+    if witness["reason"] == "no_record":
+        fix = "start the other nodes; if they are lost for good, clusterctl recover"
+        text = f"the arbiter {EXPLANATIONS[Reason.NO_RECORD]}"
+        return error(CHECK, None, text, fix, code="arbiter_record_missing")
+    if witness["reason"] != "no_holder":
+        return None
+    text = missing_vote(status, device)
+    fix = "start that node; if it is lost for good, clusterctl recover"
+    if set(witness["holders"]) <= set(status["quorum"]["members"]):
+        fix = repair_hint or "if they are lost, clusterctl recover"
+    elif failed := _holders_with_failed_disks(status, witness):
+        fix = f"repair that disk; if it is lost for good, stop {join_names(failed)}, then clusterctl recover"
+    return error(CHECK, None, text, fix, code="newest_writes_missing")
+
+
+def connection_problem(
+    device: QuorumDevice | None, me: int, name_of: Callable[[int], str], now: float
+) -> Problem | None:
+    """Return the problem if this node has no connection to its arbiter. now: Unix time."""
+    if device is None or device["state"] in ("connected", "off") or now - device["since"] < PATIENCE:
+        return None
+    cause = f"no connection to the arbiter {device['host']}: {device['reason'] or 'no answer'}"[:_MAX_CAUSE]
+    text = f"{name_of(me)} has {cause}"
+    if device["state"] == "refused":
+        return {**warning(CHECK, me, text, setup_command(device), code="arbiter_refuses"), "cause": cause}
+    fix = f"start clusterd-qnetd (or corosync-qnetd) there, or repair the network to its TCP port {device['port']}"
+    return {**warning(CHECK, me, text, fix, code="arbiter_unreachable"), "cause": cause}
+
+
+def cannot_write(device: QuorumDevice) -> bool:
+    """Return True if the arbiter reports that its disk does not work. A daemon of version 0.3.0 lacks the field."""
+    return device["witness"] is not None and device["witness"].get("can_write") is False
+
+
+def disk_problem(device: QuorumDevice | None) -> Problem | None:
+    """Return the problem if the arbiter cannot write to its disk."""
+    if device is None or not cannot_write(device):
+        return None
+    text = "the arbiter cannot write to its disk, so half of the nodes cannot get its vote"
+    return warning(CHECK, None, text, f"on {device['host']}: clusterd-qnetd status", code="arbiter_cannot_write")
+
+
+def describe_disk(device: QuorumDevice) -> str:
+    """Return the state of the arbiter's disk and record, or "" if it has not answered or keeps no record."""
+    witness = device["witness"]
+    if witness is None:
+        return ""
+    if witness.get("has_record") is None:
+        return "unknown until clusterd is updated there and on this node"
+    state = {True: "works", False: "cannot be written", None: "not probed yet"}[witness["can_write"]]
+    return f"{state}; has {'a' if witness['has_record'] else 'no'} record of this cluster"
+
+
+def heuristics_problem(me: int, name_of: Callable[[int], str]) -> Problem:
+    text = f"{name_of(me)} failed the last heuristics, so the arbiter prefers other nodes after a split"
+    return warning(
+        CHECK, me, text, f"on {name_of(me)}: journalctl -u clusterd --grep heuristics", code="heuristics_failed"
+    )
+
+
+def setup_command(device: QuorumDevice) -> str:
+    """Return the command that sets up the configured arbiter again."""
+    port = f" --port {device['port']}" if device["port"] != DEFAULT_PORT else ""
+    return f"clusterctl qdevice setup {device['host']}{port}"
+
+
+def join_connection_problems(found: Sequence[Problem], name_of: Callable[[int], str]) -> list[Problem]:
+    """Return the problems, with one instead of several nodes' reports that they lack a connection for one reason."""
+    groups: dict[tuple[str, str, str | None], list[Problem]] = {}
+    for one in found:
+        if "cause" in one:
+            groups.setdefault((one["code"], one["cause"], one["fix"]), []).append(one)
+    several = {key: group for key, group in groups.items() if len(group) > 1}
+    joined: list[Problem] = []
+    for (_, cause, _), group in several.items():
+        names = join_names([name_of(one["node"] or 0) for one in group])
+        joined.append({**min(group, key=lambda one: one["since"]), "node": None, "text": f"{names} have {cause}"})
+    return [one for one in found if not any(one in group for group in several.values())] + joined

@@ -1,0 +1,82 @@
+"""Words the prediction of clusterd/node/tolerance.py, as it appears in `status`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterd.health.problems import warning
+from clusterd.text import join_names, number_word
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Problem, Status
+
+_CAUSES = {
+    "no_writes": "the cluster cannot write",
+    "disk": "{names} cannot write to disk",
+    "stale_copy": "the files on {names} are not up to date",
+    "voters": "the files do not follow the configured nodes and votes yet",
+    "level": "the files do not use the arbiter yet",
+    "arbiter_unreached": "the arbiter does not vote for {names}",
+    "arbiter_disk": "the arbiter cannot write",
+    "no_record": "the arbiter has no record of this cluster",
+    "no_proof": "the arbiter has no proof that the others have the newest writes",
+    "foreign_arbiter": "the arbiter is a corosync-qnetd, whose vote would not suffice",
+    "arbiter_unknown": "the arbiter has not reported whether its disk works",
+}
+"""Obstacle -> clause. The obstacle `votes` needs no explanation."""
+_FIXES = {
+    "voters": "Start all nodes",
+    "level": "Start all nodes, then: clusterctl update status",
+    "no_record": "Start all nodes, and let each of them reach the arbiter",
+    "no_proof": "Start all nodes",
+    "foreign_arbiter": "Replace it with clusterd-qnetd: clusterctl qdevice setup --help",
+    "arbiter_unknown": "Update clusterd on the arbiter and on all nodes",
+}
+"""The obstacles that no other problem reports, and that do not pass by themselves."""
+
+
+def describe_obstacle(status: Status) -> str:
+    """Return why fewer may fail than the votes allow, as a clause; "" if the votes are the only limit."""
+    tolerance = status.get("tolerance")
+    if tolerance is None or tolerance["obstacle"] not in _CAUSES:
+        return ""
+    names = _names(status, tolerance["concerns"])
+    return _CAUSES[tolerance["obstacle"]].format(names=join_names(names) if names else "some nodes")
+
+
+def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: bool = False) -> str:
+    """Return a sentence about what may fail, or "" if the cluster cannot write.
+
+    after_list:   the sentence before has named the nodes, so this one may call them "them".
+    with_arbiter: it has named the arbiter too.
+    """
+    nodes, count = status["may_fail"]["nodes"], status["tolerance"]["count"]
+    if status["tolerance"]["obstacle"] == "no_writes":
+        return ""
+    spare = _names(status, nodes) + ["the arbiter"] * bool(with_arbiter and status["may_fail"]["arbiter"])
+    if count and after_list:
+        text = f"Any {number_word(count)} of them may fail"
+    elif count:
+        text = "Any one node may fail" if count == 1 else f"Any {number_word(count)} nodes may fail"
+    elif not spare:
+        text = "None of them may fail" if after_list else "No node may fail"
+    else:
+        text = f"Only {join_names(spare, ' or ')} may fail"
+    cause = describe_obstacle(status)
+    if not cause or (after_list and not with_arbiter and status["tolerance"]["obstacle"] == "arbiter_unreached"):
+        return f"{text}."
+    return f"{text}, but no more: {cause}." if count else f"{text}: {cause}."
+
+
+def tolerance_problem(status: Status) -> Problem | None:
+    """Return a warning if fewer may fail than the votes allow, unless another problem explains that."""
+    fix = _FIXES.get(status["tolerance"]["obstacle"])
+    if fix is None:
+        return None
+    text = f"fewer nodes may fail than the votes allow: {describe_obstacle(status)}"
+    return warning("quorum", None, text, fix, code="fewer_may_fail")
+
+
+def _names(status: Status, nodes: list[int]) -> list[str]:
+    names = {node["id"]: node["name"] for node in status["nodes"]}
+    return [names.get(node, f"node {node}") for node in nodes]

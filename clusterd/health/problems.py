@@ -1,0 +1,493 @@
+"""Finds the problems of the whole cluster. `clusterctl status` and `clusterctl doctor` both show this list.
+
+Some problems are visible only to one node, such as a failed link or a full disk. Every node publishes its own as a
+NodeReport in the status value KEY. All other problems follow from state that every node has.
+
+To add a problem, call `error` or `warning` with a new `code="..."`, and add its row to docs/problems.md.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from itertools import combinations
+from types import MappingProxyType
+from typing import TYPE_CHECKING, NamedTuple
+
+from clusterd.control import frames
+from clusterd.control.codes import OTHER_PROBLEM
+from clusterd.control.hints import after_quorum
+from clusterd.control.responses.status import Node, Problem, Status
+from clusterd.host.daily_backup import MAX_AGE, LastRun
+from clusterd.text import join_names
+from transport.link.reasons import PathCode
+
+if TYPE_CHECKING:
+    from transport.link.status import PathRow
+
+KEY = "clusterd/problems"
+"""The status value with a node's report. There is none while the cluster has no problems."""
+FIREWALL_KEY = "clusterd-firewall"
+"""The status value in which clusterd-firewall reports why it cannot adapt a node's firewall."""
+MAX_CLOCK_DIFFERENCE = 1.0
+"""In seconds. Certificates and logs depend on accurate clocks; the cluster itself does not."""
+FENCING_TOKEN = 3.0
+"""The shortest token timeout, in seconds, that is safe with programs that fence nodes. It is corosync's default."""
+LOW_SPACE, MIN_SPACE = 1 << 30, 256 << 20
+"""Thresholds in bytes for a warning and an error. MIN_SPACE is twice the default size limit of the tree."""
+_MAX_LINKS, _MAX_PROBLEMS = 100, 20  # a report must fit into one status value
+_MAX_TEXT, _MAX_REASON = 200, 150
+_MAX_SETTINGS = 10
+_MAX_ONSETS, _MAX_KIND = 40, 40
+_ORDER = ("quorum", "duplicates", "disk space", "links", "in force", "configuration", "certificates", "versions")
+_CODES_OF_CHECKS = {
+    "certificates": "certificate_renewal_failed",
+    "disk space": "disk_space_low",
+    "duplicates": "node_cloned",
+    "firewall": "link_filtered",
+    "programs": "foreign_join",
+}
+"""The codes for the reports of version 0.3, which has only one problem for each of these checks."""
+_FIXED_BY_CHANGES = (
+    *("arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "token_too_short"),
+    *("own_certificate_expired", "own_certificate_expires", "own_certificate_unusable"),
+)
+
+CHECK_TITLES = {"in force": "active config", "set aside": "quarantine"}
+"""Check name -> title for people, if different. `--json` keeps the original names for compatibility."""
+
+NameOf = Callable[[int], str]
+
+
+def error(check: str, node: int | None, text: str, fix: str | None, *, code: str, since: float = 0.0) -> Problem:
+    """Return a problem that needs action now. since: Unix time; by default, when it is first noticed (onsets.py)."""
+    return {"severity": "error", "node": node, "text": text, "fix": fix, "check": check, "code": code, "since": since}
+
+
+def warning(check: str, node: int | None, text: str, fix: str | None, *, code: str, since: float = 0.0) -> Problem:
+    """Return a problem with which the cluster keeps working. The arguments are those of `error`."""
+    return {**error(check, node, text, fix, code=code, since=since), "severity": "warning"}
+
+
+class FailedLink(NamedTuple):
+    """A link on which a node cannot reach another member."""
+
+    link: int
+    peer: int
+    reason: str
+
+
+class NodeReport(NamedTuple):
+    """The problems that only one node can see.
+
+    restart: the settings that take effect only after this node restarts.
+    fencing: the connected programs that can fence nodes.
+    lossy:   (link, peer) for each path to a member that loses many packets.
+    onsets:  when the cluster's problems began, according to this node (onsets.py).
+    """
+
+    links: tuple[FailedLink, ...] = ()
+    restart: tuple[str, ...] = ()
+    problems: tuple[Problem, ...] = ()
+    fencing: tuple[str, ...] = ()
+    onsets: Mapping[str, float] = MappingProxyType({})
+    lossy: tuple[tuple[int, int], ...] = ()
+
+    def encode(self) -> bytes:
+        """Return the status value; empty if there is nothing to report."""
+        if self == NodeReport():
+            return b""
+        links = [(link, peer, reason[:_MAX_REASON]) for link, peer, reason in self.links[:_MAX_LINKS]]
+        problems = [{**one, "text": one["text"][:_MAX_TEXT]} for one in self.problems[:_MAX_PROBLEMS]]
+        restart = [setting[:_MAX_TEXT] for setting in self.restart[:_MAX_SETTINGS]]
+        onsets = {kind: since for kind, since in list(self.onsets.items())[:_MAX_ONSETS] if len(kind) <= _MAX_KIND}
+        found = {"links": links, "restart": restart, "problems": problems, "fencing": self.fencing, "onsets": onsets}
+        found["lossy"] = self.lossy[:_MAX_LINKS]
+        return json.dumps(found, separators=(",", ":")).encode()
+
+    @classmethod
+    def decode(cls, data: bytes) -> NodeReport:
+        """Decode a report. An unknown format, for example from a later version, yields an empty report."""
+        try:
+            found = json.loads(data)
+            links = tuple(FailedLink(int(link), int(peer), str(reason)) for link, peer, reason in found["links"])
+            restart, fencing = tuple(map(str, found["restart"])), tuple(map(str, found.get("fencing", ())))
+            onsets = {kind: time for kind, since in found.get("onsets", {}).items() if (time := _read_time(since))}
+            lossy = tuple((int(link), int(peer)) for link, peer in found.get("lossy", ()))
+            report = cls(links, restart, tuple(map(_read_problem, found["problems"])), fencing, onsets, lossy)
+            frames.pack({"report": report})  # fails if `status` could not send it to clients
+            return report
+        except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
+            return cls()
+
+
+def _read_problem(found: Mapping[str, object]) -> Problem:
+    node, fix = found["node"], found["fix"]
+    make = error if found["severity"] == "error" else warning
+    problem = make(
+        str(found["check"]),
+        node if isinstance(node, int) else None,
+        str(found["text"]),
+        None if fix is None else str(fix),
+        code=str(found.get("code") or _CODES_OF_CHECKS.get(str(found["check"]), OTHER_PROBLEM)),
+        since=_read_time(found.get("since")),
+    )
+    if "cause" in found:
+        problem["cause"] = str(found["cause"])
+    return problem
+
+
+def _read_time(found: object) -> float:
+    """Return a Unix time of another node, or 0 if it is missing or no date can be made of it."""
+    return float(found) if isinstance(found, int | float) and 0 < found < 1 << 33 else 0.0
+
+
+def postpone_fixes(found: Iterable[Problem], status: Status) -> list[Problem]:
+    """Return the problems. Fixes that change the cluster say so if that is impossible now."""
+    return [
+        {**one, "fix": after_quorum(one["fix"], status)} if one["fix"] and one["code"] in _FIXED_BY_CHANGES else one
+        for one in found
+    ]
+
+
+def sort_problems(found: Iterable[Problem]) -> list[Problem]:
+    """Return the problems without duplicates, worst first."""
+    unique = {(one["check"], one["text"]): one for one in found}.values()
+    return sorted(
+        unique,
+        key=lambda one: (
+            one["severity"] != "error",
+            _ORDER.index(one["check"]) if one["check"] in _ORDER else len(_ORDER),
+            one["node"] or 0,
+        ),
+    )
+
+
+# -- problems that follow from a node's status -------------------------------------------------------------------
+
+
+def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Problem]:
+    """Return the problems with membership, quorum and files. paths: a failed path to each node that has one."""
+    cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
+    if removed := cluster.get("removed"):
+        text = f"{removed['by']} removed this node from the cluster"
+        return [error("quorum", me, text, "clusterctl leave, then clusterctl add ADDR", code="node_removed")]
+    if cluster.get("standalone"):
+        fix = "clusterctl create NAME for a new cluster, or clusterctl add ADDR to join one"
+        return [warning("quorum", me, "this host is not in a cluster", fix, code="standalone")]
+    if "Forced" in quorum["flags"]:
+        text = "local mode: what is written now is stored only on this node"
+        return [warning("quorum", me, text, None, code="local_mode")]
+    found = [*_offline_nodes(status, paths), *_store_problems(status)]
+    if not quorum["quorate"] and not found:
+        text = f"not quorate: {quorum['reason']}"
+        found.append(error("quorum", None, text, "clusterctl explain quorum", code="no_quorum"))
+    if trial := cluster.get("trial"):
+        left = round(trial["until"] - status["time"])
+        ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
+        missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
+        step = "To roll it back at once: clusterctl undo" if quorum["quorate"] and left > 0 else None
+        if trial.get("stays"):
+            ends, step = "stays active, but blocks other changes", "Repair that disk"
+        text = f"configuration version {cluster['config_version']} {ends}{missing}"
+        found.append(warning("in force", None, text, step, code="config_unconfirmed"))
+    return found
+
+
+def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem]:
+    found = []
+    make = warning if status["quorum"]["quorate"] else error
+    is_away = gives_way(status)
+    for node in status["nodes"]:
+        if node.get("gives_way"):
+            found.append(_give_way_problem(node))
+            continue
+        if node["online"] or (is_away and node["id"] not in paths):
+            continue
+        if node["local"]:  # no ring has formed yet
+            text = f"{node['name']} has not joined the others yet"
+            found.append(make("quorum", node["id"], text, None, code="node_joining"))
+            continue
+        text, fix = _explain_absence(node["name"], paths.get(node["id"]), status["node"]["name"])
+        hold = f" ({node['reason']})" if node.get("reason") else ""
+        found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
+    return found
+
+
+def gives_way(status: Status) -> bool:
+    """Return True if this node stays outside the others' ring because of its disk."""
+    return any(node["local"] and node.get("gives_way") for node in status["nodes"])
+
+
+def _give_way_problem(node: Node) -> Problem:
+    name = node["name"]
+    if node["gives_way"] == "disk_recovering":
+        text = f"{name} stays outside the cluster until its disk has worked for a while, at most for a minute"
+        return warning("quorum", node["id"], text, None, code="node_gives_way")
+    text = f"{name} stays outside the cluster, because it cannot write to its disk"
+    return error("quorum", node["id"], text, disk_hint(name), code="node_gives_way")
+
+
+def disk_hint(name: str) -> str:
+    """Return the fix for a node whose disk is full, failing or hanging."""
+    return f"on {name}: Free some space for clusterd's state, or repair that disk; clusterd then continues by itself"
+
+
+def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str]:
+    """Return why a node is offline, and the fix. path: None if all its links are up. me: this node's name."""
+    doctor = f"on {name}: clusterctl doctor"
+    if path is None:
+        return f"{name} is offline", doctor
+    if path.code is PathCode.REFUSED:
+        return f"{name} answers, but clusterd is not running there", f"on {name}: clusterctl start"
+    fixes: dict[PathCode | None, str] = {
+        PathCode.ONE_WAY: doctor,
+        PathCode.LOSSY: "Repair the network: `clusterctl links` shows the losses",
+        PathCode.WRONG_KEY: "Copy authkey from a member to the node without quorum, and restart clusterd there",
+        PathCode.WRONG_IDENTITY: f"on {name}: clusterctl doctor; on {me}: clusterctl doctor",
+    }
+    return f"{name} is offline: {describe_path(path, me)}", fixes.get(
+        path.code, f"Switch it on, or if it is running, {doctor}"
+    )
+
+
+def describe_path(path: PathRow, me: str) -> str:
+    """Return why a path is down, in words that are right on every node. me: the node at which the path begins."""
+    texts: dict[PathCode | None, str] = {
+        PathCode.ONE_WAY: f"{path.name} does not receive {me}'s packets on link {path.link}",
+        PathCode.WRONG_KEY: f"{path.name} and {me} use different cluster keys",
+        PathCode.WRONG_IDENTITY: f"{path.name} or {me} has an identity other than the listed one",
+    }
+    return texts.get(path.code, path.reason or "")
+
+
+def _store_problems(status: Status) -> list[Problem]:
+    store, me = status["store"], status["node"]["id"]
+    if store["state"] in ("damaged", "disk_error"):
+        return []  # published by the node itself
+    if store["alarm"]:
+        return [
+            error("quorum", None, "two histories of the files conflict", "clusterctl recover", code="store_conflict")
+        ]
+    if status["quorum"]["quorate"] and not store["writable"]:
+        text = f"files are read-only on {status['node']['name']}: {store['reason']}"
+        return [error("quorum", me, text, None, code="store_read_only")]
+    if store["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):
+        text = "removed nodes still count as holders of the files"
+        return [warning("quorum", None, text, "clusterctl recover", code="store_removed_holders")]
+    return []
+
+
+# -- problems that follow from the reports of all nodes ----------------------------------------------------------
+
+
+def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Problem]:
+    """Return the failed and the lossy links between members. reports: the reports of all members."""
+    failed: dict[int, dict[tuple[int, int], str]] = {}
+    lossy: dict[int, dict[tuple[int, int], str]] = {}
+    for node, report in sorted(reports.items()):
+        for link, peer, reason in report.links:
+            if peer in reports:
+                failed.setdefault(link, {}).setdefault((min(node, peer), max(node, peer)), reason)
+        for link, peer in report.lossy:
+            if peer in reports:
+                lossy.setdefault(link, {})[min(node, peer), max(node, peer)] = ""
+    found, fix = list[Problem](), "clusterctl check-network"
+    for link, pairs in sorted(failed.items()):
+        down = {pair: reason for pair, reason in pairs.items() if pair not in lossy.get(link, ())}  # it keeps returning
+        grouped = _group_pairs(link, "is down", down, sorted(reports), name_of)
+        found += [warning("links", node, text, fix, code="link_down") for node, text in grouped]
+    for link, pairs in sorted(lossy.items()):
+        grouped = _group_pairs(link, "loses many packets", pairs, sorted(reports), name_of)
+        found += [warning("links", node, text, fix, code="link_lossy") for node, text in grouped]
+    return found
+
+
+def _group_pairs(
+    link: int, trouble: str, pairs: dict[tuple[int, int], str], members: list[int], name_of: NameOf
+) -> Iterable[tuple[int | None, str]]:
+    """Yield a node and a text: once if the link has this trouble everywhere, otherwise for each node or pair.
+
+    trouble: the predicate of the sentences.
+    pairs:   two nodes -> the reason, or "".
+    """
+    if len(members) > 2:
+        if len(pairs) == len(list(combinations(members, 2))):
+            yield None, f"link {link} {trouble} between all nodes{_common(pairs.values())}"
+            return
+        for node in members:
+            own = [pair for pair in pairs if node in pair]
+            if len(own) == len(members) - 1:
+                reason = _common([pairs.pop(pair) for pair in own])
+                yield node, f"link {link} of {name_of(node)} {trouble}{reason}"
+    if len(pairs) > len(members):
+        yield None, f"link {link} {trouble} between {len(pairs)} pairs of nodes"
+        return
+    for (one, other), reason in sorted(pairs.items()):
+        text = f"link {link} between {name_of(one)} and {name_of(other)} {trouble}"
+        yield None, f"{text}: {reason}" if reason else text
+
+
+def _common(reasons: Iterable[str]) -> str:
+    """Return the reason after a colon if all reasons are the same, otherwise an empty string."""
+    found = set(reasons)
+    return f": {found.pop()}" if len(found) == 1 and "" not in found else ""
+
+
+def restart_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Problem]:
+    """Return a problem for each group of nodes that must restart to apply the same settings."""
+    nodes: dict[tuple[str, ...], list[int]] = {}
+    for node, report in sorted(reports.items()):
+        if report.restart:
+            nodes.setdefault(report.restart, []).append(node)
+    found = []
+    for settings, group in nodes.items():
+        names, command = join_names([name_of(node) for node in group]), "clusterctl restart"
+        where = f"on {names}" if len(group) == 1 else "on one node at a time"
+        text = f"{names} must restart to apply: {'; '.join(settings)}"
+        only = group[0] if len(group) == 1 else None
+        found.append(warning("in force", only, text, f"{where}: {command}", code="restart_needed"))
+    return found
+
+
+def fencing_problem(reports: Mapping[int, NodeReport], token: float, name_of: NameOf) -> Problem | None:
+    """Return a problem if the token timeout is too short for the programs that can fence nodes. token: seconds."""
+    programs = sorted({program for report in reports.values() for program in report.fencing})
+    if not programs or token >= FENCING_TOKEN:
+        return None
+    nodes = join_names([name_of(node) for node, report in sorted(reports.items()) if report.fencing])
+    text = f"{join_names(programs)} on {nodes} may fence healthy nodes: a silent node is excluded after {token:g} s"
+    fix = f"clusterctl set totem.token {FENCING_TOKEN * 1000:.0f}"
+    return warning("in force", None, text, fix, code="token_too_short")
+
+
+def clock_problems(ahead: Mapping[int, float], name_of: NameOf) -> list[Problem]:
+    """Return a problem for each wrong clock. ahead: seconds by which each node's clock is ahead of this node's.
+
+    If the clocks of more than half of the nodes agree, they are considered right.
+    """
+    if len(ahead) < 2:
+        return []
+    fix = "Synchronize the clocks, for example with chrony: apt install chrony"
+
+    def near(node: int) -> list[int]:
+        return [other for other in sorted(ahead) if abs(ahead[other] - ahead[node]) <= MAX_CLOCK_DIFFERENCE]
+
+    best = max((near(node) for node in sorted(ahead)), key=len)
+    if 2 * len(best) <= len(ahead):
+        first, last = min(ahead, key=lambda n: (ahead[n], n)), max(ahead, key=lambda n: (ahead[n], n))
+        text = f"the clock of {name_of(last)} is {ahead[last] - ahead[first]:.1f} s ahead of {name_of(first)}'s"
+        return [warning("clocks", None, text, fix, code="clock_wrong")]
+    right = sorted(ahead[node] for node in best)[len(best) // 2]
+    found = []
+    for node in sorted(ahead.keys() - set(best)):
+        off = ahead[node] - right
+        side = "ahead of" if off > 0 else "behind"
+        text = f"the clock of {name_of(node)} is {abs(off):.1f} s {side} the others"
+        found.append(warning("clocks", node, text, fix, code="clock_wrong"))
+    return found
+
+
+def version_problems(versions: Mapping[int, str], name_of: NameOf) -> list[Problem]:
+    """Return a warning if not all nodes run the same version. versions: the known versions by node."""
+    nodes: dict[str, list[str]] = {}
+    for node, version in sorted(versions.items()):
+        nodes.setdefault(version, []).append(name_of(node))
+    if len(nodes) < 2:
+        return []
+    mixed = "; ".join(f"{version} on {join_names(names, ', ')}" for version, names in sorted(nodes.items()))
+    text = f"the nodes run different versions: {mixed}"
+    return [warning("versions", None, text, "clusterctl update status", code="versions_differ")]
+
+
+def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> list[Problem]:
+    """Return a problem for each member that cannot read the files. levels: the store level that each supports."""
+    return [
+        error(
+            "versions",
+            node,
+            f"clusterd on {name_of(node)} is too old to read the files",
+            f"on {name_of(node)}: Install the version that the other nodes run",
+            code="version_too_old",
+        )
+        for node, level in sorted(levels.items())
+        if level < active
+    ]
+
+
+# -- problems of one node ----------------------------------------------------------------------------------------
+
+
+def store_problem(node: int, name: str, state: str, way_out: str | None) -> Problem:
+    """Return the problem of a node whose store is `damaged` or has a `disk_error`. way_out: see `repair_hint`."""
+    if state == "damaged":
+        outlook = "no other node can restore them now" if way_out else "the other nodes are restoring them"
+        fix = way_out or f"on {name}: clusterctl doctor"
+        return error("quorum", node, f"the files on {name} are damaged: {outlook}", fix, code="store_damaged")
+    return error("quorum", node, f"{name} cannot write to its disk", disk_hint(name), code="disk_error")
+
+
+def repair_hint(best: str, absent: list[str]) -> str:
+    """Return what to do about damaged stores that no member can restore.
+
+    best:   the member on which a recovery loses least.
+    absent: the configured nodes that are not members.
+    """
+    if not absent:
+        return f"on {best}: clusterctl recover"
+    return f"Start {join_names(absent)}; if that is impossible, run on {best}: clusterctl recover"
+
+
+def unrepaired_problem(node: int, name: str, damage: str) -> Problem:
+    """Return the problem of a node whose store is intact only in memory."""
+    text = f"the files on {name} are intact only in memory: {damage}"
+    fix = f"on {name}: clusterctl backup FILE, then check the disk and run clusterctl doctor --deep"
+    return error("store", node, text, fix, code="store_unrepaired")
+
+
+def identity_problem(node: int, name: str) -> Problem:
+    text = f"two machines run as {name}: one is a clone of the other"
+    return error("duplicates", node, text, "on the clone: clusterctl stop", code="node_cloned")
+
+
+def disabled_link_problem(node: int, name: str, link: int, reason: str) -> Problem:
+    text = f"link {link} of {name} is disabled: {reason}"
+    return error("links", node, text, f"on {name}: clusterctl doctor", code="link_disabled")
+
+
+def certificate_problem(node: int, name: str, reason: str) -> Problem:
+    text = f"{name} cannot renew the certificates: {reason}"
+    return warning("certificates", node, text, f"on {name}: clusterctl updatecerts", code="certificate_renewal_failed")
+
+
+def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
+    """Return the problem of a node that has refused a newcomer. address: that of the refusing node."""
+    text = f"another program tried to add {newcomer}, which only clusterctl can do"
+    return warning("programs", node, text, f"on {newcomer}: clusterctl add {address}", code="foreign_join")
+
+
+def firewall_problem(node: int, name: str, reason: str) -> Problem:
+    text = f"the firewall of {name} may block the cluster: {reason}"
+    return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor", code="firewall_not_adapted")
+
+
+def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Problem | None:
+    """Return a problem if a node's daily backup has failed or is overdue. now: Unix time."""
+    fix = f"On {name}: journalctl -u clusterd-backup; remove the cause, then systemctl start clusterd-backup"
+    if last is not None and last.failed:
+        return error("backup", node, f"the last backup on {name} failed", fix, code="backup_failed", since=last.time)
+    if last is not None and now > last.time + MAX_AGE:
+        text, fix = f"{name} has made no backup for over two days", f"On {name}: systemctl start clusterd-backup"
+        return warning("backup", node, text, fix, code="backup_overdue", since=last.time + MAX_AGE)
+    return None
+
+
+def disk_problem(node: int, name: str, free: int, directory: str) -> Problem | None:
+    """Return a problem if the disk of the state directory is almost full. free: bytes."""
+    if free >= LOW_SPACE:
+        return None
+    make = error if free < MIN_SPACE else warning
+    text = f"{name} has only {free >> 20} MiB free in {directory}"
+    return make(
+        "disk space", node, text, "Free some space: the node cannot write to a full disk", code="disk_space_low"
+    )

@@ -1,0 +1,1 @@
+"""Serves the local socket: its connections, the handlers of its operations, and joining hosts."""

@@ -1,0 +1,486 @@
+"""Admits joining hosts: authenticates them, checks them, and adds them to the configuration.
+
+    1. The host is checked. A record of its join is written to the tree, and its token is removed.
+    2. The host is added to the configuration, with 0 votes.
+    3. The host starts its daemon, becomes a member and receives the tree.
+    4. The host requests its vote. The resulting configuration change makes it a node.
+
+The join succeeds when the host gets its vote. Configuration changes are ordered, so the host and the cluster always
+agree on whether the join succeeded.
+
+A host without a vote does not affect quorum. A failed join is therefore harmless, even for a cluster of one node. If a
+host has no vote after JOIN_DEADLINE, the lowest-numbered member removes it. This works even if the host, its join
+command or the member that admitted the host has failed.
+
+The record of a join is the JSON file `priv/joining/NAME`: {"identity": hex, "nodeid", "ticket": digest of the ticket
+that cancels the join, "token": path and content of the token's file, or null}.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import hmac
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Protocol
+
+from cfs.errors import Conflict, Exists, NoSuchEntry
+from cfs.tree.entries import Entry
+from cfs.tree.state import TreeState
+from clusterd.auth import password, tokens
+from clusterd.config import amend, device_section
+from clusterd.config.amend import NodeEntry
+from clusterd.config.draft import ConfigDraft
+from clusterd.config.schema import ClusterConfig
+from clusterd.control.requests import JoiningHost, Part
+from clusterd.control.responses.cluster import JoinCheck, Joined, TakenBack
+from clusterd.control.responses.network import ProbeRow, Probes, ProbeTarget
+from clusterd.server.admission import checks
+from clusterd.server.admission.checks import Problem
+from clusterd.server.admission.join_password import JoinPassword
+from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
+from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
+from quorum.device.credentials import with_node
+from transport.config import NodeConfig
+from transport.core import Log
+from transport.errors import ClusterError, NoQuorum, OutcomeUnknown, Refused
+from transport.ids import NodeId
+
+JOINING_FOLDER = "priv/joining"
+LEAVING_FOLDER = "priv/leaving"
+"""Contains a JSON file NAME with {"node", "by"} for each leaving node.
+
+Another member uses the file to log the departure, because a leaving node's own log entries are lost.
+"""
+JOIN_DEADLINE = 60.0
+"""Seconds within which an admitted host must get its vote."""
+CHECK_INTERVAL = 5.0
+"""Seconds between checks for hosts that have missed JOIN_DEADLINE."""
+
+
+class Busy(Exists):
+    """Raised if another host is joining. Hosts join one at a time, so that two partitions cannot both be quorate."""
+
+
+class Cluster(Protocol):
+    """An interface to the parts of a node and its store that admission uses."""
+
+    @property
+    def version(self) -> str: ...
+    @property
+    def config(self) -> ClusterConfig: ...
+    @property
+    def online(self) -> frozenset[NodeId]: ...
+    @property
+    def removed(self) -> frozenset[NodeId]: ...
+    @property
+    def missing(self) -> str:
+        """The reason this node is not quorate, or "" if it is quorate."""
+        ...
+
+    @property
+    def first(self) -> bool:
+        """True if this node is the member that performs cluster-wide tasks."""
+        ...
+
+    @property
+    def state(self) -> TreeState: ...
+    @property
+    def revision(self) -> int:
+        """The tree's revision, even while the tree is not readable."""
+        ...
+
+    @property
+    def cluster_key(self) -> bytes: ...
+    async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
+        """Measure the paths from every member to these addresses."""
+        ...
+
+    def objections(self, text: bytes) -> list[str]:
+        """Return this node's objections to a configuration."""
+        ...
+
+    async def change(self, conditions: dict[str, int], parts: list[Part]) -> None: ...
+    async def configure(self, text: bytes) -> None: ...
+    def write_log(self, text: str) -> None:
+        """Add an entry to the cluster log."""
+        ...
+
+
+class Admission:
+    """Admits hosts that send their join requests to this node.
+
+    clock:     returns monotonic seconds.
+    wall:      returns Unix time.
+    passwords: checks the cluster's password.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        clock: Callable[[], float],
+        wall: Callable[[], float],
+        log: Log,
+        passwords: PasswordCheck,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = clock
+        self._wall = wall
+        self._log = log
+        self._passwords = passwords
+        self._password = JoinPassword(passwords, clock)
+        self._since: dict[tuple[str, str], float] = {}  # (name, ticket) of a joining host -> when it was first seen
+        self._left: set[NodeId] = set()  # the nodes whose departure this one has logged
+        self._changing = asyncio.Lock()  # a host cannot cancel its join while it is being admitted
+        self._voters = self._find_voters()
+        self._revoked_until = 0  # tokens up to this revision were known to a node that has been removed
+
+    def on_config_applied(self) -> None:
+        """Revoke all tokens if a node has been removed. Their files are deleted only a moment later."""
+        before, self._voters = self._voters, self._find_voters()
+        if before - self._cluster.config.transport.nodes.keys():
+            self._revoked_until = self._cluster.revision
+
+    def _find_voters(self) -> set[NodeId]:
+        return {node.id for node in self._cluster.config.transport.nodes.values() if node.votes}
+
+    # -- requests of joining hosts ---------------------------------------------------------------------------
+
+    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> JoinCheck:
+        """Return the cluster's properties and all problems that prevent the host from joining. Changes nothing.
+
+        address: the address from which the host connected.
+        code:    from the second factor of `admin`, if the secret is the password.
+        Raises NotAdmitted, NoQuorum.
+        """
+        await self._authenticate(address, secret, code, host.name)
+        self._check_quorum()
+        config, cluster, before = self._cluster.config, self._cluster, self._unfinished(host.name)
+        problems, warnings = checks.check_host(
+            host, config, cluster.online, cluster.version, self._guests_of(host.name), before
+        )
+        return {
+            "cluster": config.cluster_name,
+            "nodeid": checks.choose_id(config, host.nodeid, cluster.removed),
+            "ip_version": config.ip_version,
+            "links": {str(link): one.port for link, one in sorted(config.transport.links.items())},
+            "nodes": [
+                {
+                    "id": node.id,
+                    "name": node.name,
+                    "online": node.id in cluster.online,
+                    "addresses": {str(link): address for link, address in sorted(node.addresses.items())},
+                }
+                for _, node in sorted(config.transport.nodes.items())
+            ],
+            "problems": [{"message": problem.message, "forced": problem.forced} for problem in problems],
+            "warnings": warnings,
+        }
+
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes:
+        """Have every member measure its paths to the host.
+
+        probe: the secret that probes to the host must contain. The host answers on the cluster's ports.
+        Raises NotAdmitted.
+        """
+        await self._authenticate(address, secret, code, host.name)
+        links = self._cluster.config.transport.links
+        targets: list[ProbeTarget] = [
+            {"name": host.name, "address": ip, "port": links[link].port, "link": link}
+            for link, ip in sorted(host.links.items())
+            if link in links
+        ]
+        return {"probes": await self._cluster.measure(targets, probe)}
+
+    async def admit(
+        self,
+        address: str,
+        secret: str,
+        host: JoiningHost,
+        ticket: str,
+        by: str = "",
+        force: bool = False,
+        code: str = "",
+    ) -> Joined:
+        """Add the host to the configuration, and return the files that it needs.
+
+        ticket: a secret chosen by the host, which can use it to cancel its join even if it has received no answer.
+        by:     the user on the host, as reported by the host.
+        Raises NotAdmitted, Busy, Refused with all problems, and the errors of a configuration change. After any error
+        except OutcomeUnknown, the configuration is unchanged.
+        """
+        token = await self._authenticate(address, secret, code, host.name)
+        async with self._changing:
+            if token is None:
+                entry = self._cluster.state.get(password.PATH)
+                self._password.require_unfinished(host.name, b"" if entry is None else bytes(entry.data))
+            joined = await self._admit(address, token, host, ticket, by, force)
+            self._password.finish(host.name)
+            return joined
+
+    async def _admit(
+        self, address: str, token: str | None, host: JoiningHost, ticket: str, by: str, force: bool
+    ) -> Joined:
+        if self._unfinished(host.name):
+            await self._remove(host.name, "the host restarted its join")
+        cluster, config = self._cluster, self._cluster.config
+        problems, _ = checks.check_host(host, config, cluster.online, cluster.version, self._guests_of(host.name))
+        if against := [problem for problem in problems if not (force and problem.forced)]:
+            raise Refused("; ".join(_texts(against)))
+        self._check_turn(host.name)
+        node = checks.choose_id(config, host.nodeid, cluster.removed)
+        entry = NodeEntry(node, host.name, 0, host.links, host.identity)
+        text = amend.next_version(config.text, lambda draft: amend.add_node(draft, entry))
+        self._check_vote(entry)
+        await self._write_record(host, node, ticket, token)
+        try:
+            self._check_turn(host.name)  # another member may have admitted a host at the same time
+            await cluster.configure(text)
+        except OutcomeUnknown:  # if the host was added, `remove_unfinished_joins` removes it
+            raise
+        except ClusterError:
+            await self._remove_record(host.name)
+            raise
+        how = "with the cluster's password" if token is None else "with a one-time token"
+        cluster.write_log(f"{host.name} (id {node}) added from {address} {how}{_reported(by)}")
+        self._log.info(f"admission: {host.name} admitted as node {node} from {address}")
+        return {
+            "nodeid": node,
+            "config": cluster.config.text.decode(),
+            "authkey": base64.b64encode(cluster.cluster_key).decode(),
+        }
+
+    def _check_vote(self, entry: NodeEntry) -> None:
+        """Raise Refused if the cluster would refuse the next change, which leads to the host's vote."""
+        text = self._cluster.config.text
+        if not device_section.device_votes(ConfigDraft(text)):
+            voting = amend.next_version(text, lambda draft: amend.add_node(draft, entry._replace(votes=1)))
+            if objections := self._cluster.objections(voting):
+                raise Refused("; ".join(objections))
+        elif self._cluster.objections(amend.next_version(text, partial(device_section.step_towards, votes=0))):
+            raise Refused(
+                "the nodes need the vote of the quorum device, so no node can join: start the missing nodes, or remove "
+                "them with `clusterctl delnode`"
+            )
+
+    def _check_turn(self, name: str) -> None:
+        """Raise Busy if another host with an older join record is still joining."""
+        joining = self._joining()
+        for other, revision in joining.items():
+            if other != name and not self._is_node(other) and revision < joining.get(name, revision + 1):
+                raise Busy(f"{other} is currently joining: try again when it has finished, or in {JOIN_DEADLINE:.0f} s")
+
+    async def cancel_join(self, name: str, ticket: str) -> TakenBack:
+        """Cancel a host's join unless the host is already a node. Raises NotAdmitted if the ticket is wrong."""
+        async with self._changing:
+            record = self._record(name)
+            if record is None:
+                return {"name": name, "stays": None}
+            if not hmac.compare_digest(record["ticket"], _digest(ticket)):
+                raise NotAdmitted(f"this ticket was not issued for {name}")
+            return {"name": name, "stays": not await self._remove(name, "the host cancelled its join")}
+
+    # -- periodic work ---------------------------------------------------------------------------------------
+
+    async def remove_unfinished_joins(self) -> None:
+        """Remove hosts that have not completed their join in time. Must be called every CHECK_INTERVAL seconds."""
+        now, joining = self._clock(), self._joining()
+        attempts = [(name, (self._record(name) or {}).get("ticket", "")) for name in joining]
+        self._since = {attempt: self._since.get(attempt, now) for attempt in attempts}
+        if not self._cluster.first:
+            return
+        await self._log_left_nodes()
+        for (name, _), since in list(self._since.items()):
+            if now - since < JOIN_DEADLINE and not self._is_node(name):
+                continue
+            try:
+                async with self._changing:
+                    await self._remove(name, f"join not completed within {JOIN_DEADLINE:.0f} s")
+            except ClusterError as error:  # another change is in progress, or quorum is lost
+                self._log.debug(f"admission: {name} has not completed its join, but cannot be removed yet: {error}")
+
+    async def _log_left_nodes(self) -> None:
+        """Add an entry to the cluster log for each node that has left."""
+        for name in self._names(LEAVING_FOLDER):
+            entry, path = self._cluster.state.get(f"{LEAVING_FOLDER}/{name}"), f"{LEAVING_FOLDER}/{name}"
+            try:
+                record = json.loads(bytes(entry.data)) if entry is not None else {}
+                node, by = int(record["node"]), str(record["by"])[:128]
+            except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+                node, by = 0, ""
+            if node in self._cluster.config.transport.nodes:
+                continue  # it has not left yet, or has failed to leave
+            await self._cluster.change({}, [Part(op="rm", path=path)])
+            if node in self._cluster.removed - self._left:  # any administrator can write such a file
+                self._left.add(node)
+                self._cluster.write_log(f"{name[:63]} (id {node}) left the cluster{_reported(by)}")
+
+    async def _remove(self, name: str, why: str) -> bool:
+        """Remove a host that has no vote, together with its join record.
+
+        Return False if the host already has its vote. In that case, it remains a node, and only the record is removed.
+        """
+        listed, config = self._listed(name), self._cluster.config
+        if listed is not None and not listed.votes:
+            await self._cluster.configure(
+                amend.next_version(config.text, lambda draft: amend.remove_node(draft, listed.id))
+            )
+            self._cluster.write_log(f"{name} (id {listed.id}) removed: {why}")
+            self._log.warning(f"admission: {name} removed: {why}")
+        stays = self._is_node(name)
+        await self._remove_record(name, used=stays)
+        return not stays
+
+    def _listed(self, name: str) -> NodeConfig | None:
+        """Return this host's entry in the active configuration, or None if it has not been admitted."""
+        record = self._record(name)
+        listed = self._cluster.config.transport.nodes.get(record["nodeid"]) if record else None
+        return listed if record and listed is not None and listed.identity.hex() == record["identity"] else None
+
+    def _is_node(self, name: str) -> bool:
+        listed = self._listed(name)
+        return listed is not None and listed.votes > 0
+
+    # -- the secret ------------------------------------------------------------------------------------------
+
+    async def _authenticate(self, address: str, secret: str, code: str, name: str) -> str | None:
+        """Check a token or the password. Return the path of the token's file, or None for the password.
+
+        name: the joining host. It may reuse its token until it becomes a node.
+        A valid token is accepted even from an address that has to wait. Tokens cannot be guessed, and a host with wrong
+        secrets must not lock out others that share its address. Raises NotAdmitted.
+        """
+        state = self._cluster.state
+        if tokens.is_token(secret):
+            path = tokens.token_path(secret)
+            is_own = self._token_of(name) == path and not self._is_node(name)
+            if self._read_token(tokens.used_path(path) if is_own else path) is not None:
+                return path
+            self._passwords.require_attempt(address)
+            self._passwords.count_attempt(address)
+            wrong = "unknown token: it has been used, has expired or belongs to another cluster"
+        else:
+            entry = state.get(password.PATH)
+            if entry is None:
+                raise NotAdmitted("this cluster has no password: run `clusterctl join-token` on one of its nodes")
+            self._check_quorum()
+            if await self._password.verify(address, name, bytes(entry.data), secret, code):
+                return None
+            wrong = "wrong password: use the cluster's password (set by `clusterctl password`), not root's"
+            wrong = WRONG_CODE if code else wrong
+        raise NotAdmitted(
+            f"{wrong}. Run `clusterctl join-token` on a member to create a new token"
+            if tokens.is_token(secret)
+            else wrong
+        )
+
+    def _read_token(self, path: str) -> Entry | None:
+        """Return the file of a token, or None if the token has expired or was revoked."""
+        entry = self._cluster.state.get(path)
+        if entry is None or entry.revision <= self._revoked_until or tokens.expired(bytes(entry.data), self._wall()):
+            return None
+        return entry
+
+    def _token_of(self, name: str) -> str:
+        """Return the path of the token with which a host is joining, or "". It is in the tokens' folder."""
+        token = (self._record(name) or {}).get("token")
+        path = str(token.get("path")) if isinstance(token, dict) else ""
+        return path if path.rpartition("/")[0] == tokens.FOLDER else ""
+
+    def _check_quorum(self) -> None:
+        """Raise NoQuorum if this node cannot add nodes."""
+        config, missing = self._cluster.config, self._cluster.missing
+        if missing and not config.standalone:
+            raise NoQuorum(f"{config.name_of(config.me)} is not quorate and cannot add nodes: {missing}")
+
+    # -- records ---------------------------------------------------------------------------------------------
+
+    def _joining(self) -> dict[str, int]:
+        return self._names(JOINING_FOLDER)
+
+    def _names(self, folder: str) -> dict[str, int]:
+        """Return name -> revision for the files in a folder."""
+        state = self._cluster.state
+        if state.get(folder) is None:
+            return {}
+        return {entry.path.rpartition("/")[2]: entry.revision for entry in state.page(folder, False, "", 100)}
+
+    def _guests_of(self, name: str) -> list[int]:
+        """Return the guests in the directory of the node with this name."""
+        return [guest.number for guest in self._cluster.state.guests.all_guests() if guest.node == name]
+
+    def _unfinished(self, name: str) -> NodeId:
+        """Return the node id of an offline host whose join is unfinished, or 0 if there is no such join."""
+        record = self._record(name)
+        gone = record is None or record["nodeid"] in self._cluster.online or self._is_node(name)
+        return 0 if record is None or gone else int(record["nodeid"])
+
+    def _record(self, name: str) -> dict[str, Any] | None:
+        entry = self._cluster.state.get(f"{JOINING_FOLDER}/{name}")
+        if entry is None:
+            return None
+        try:
+            record = json.loads(bytes(entry.data))
+            return {
+                "identity": str(record["identity"]),
+                "nodeid": int(record["nodeid"]),
+                "ticket": str(record["ticket"]),
+                "token": record["token"],
+            }
+        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+            return {"identity": "", "nodeid": 0, "ticket": "", "token": None}
+
+    async def _write_record(self, host: JoiningHost, node: NodeId, ticket: str, token: str | None) -> None:
+        """Write the record of a join and remove its token, in one transaction."""
+        conditions, parts = dict[str, int](), [Part(op="mkdir", path=JOINING_FOLDER, parents=True)]
+        kept = None
+        if token is not None:
+            entry = self._read_token(token)
+            if entry is None:
+                raise NotAdmitted("another host has just used this token, or it was revoked")
+            conditions[token], kept = entry.revision, {"path": token, "data": bytes(entry.data).decode()}
+            parts += [Part(op="rm", path=token), Part(op="put", path=tokens.used_path(token), data=bytes(entry.data))]
+        record = {"identity": host.identity.hex(), "nodeid": node, "ticket": _digest(ticket), "token": kept}
+        parts.append(Part(op="put", path=f"{JOINING_FOLDER}/{host.name}", data=json.dumps(record).encode() + b"\n"))
+        credentials = self._cluster.state.get(DEVICE_CREDENTIALS)
+        if credentials is not None:  # the host receives this key with the tree
+            conditions[DEVICE_CREDENTIALS] = credentials.revision
+            data = with_node(bytes(credentials.data), host.identity)
+            parts.append(Part(op="put", path=DEVICE_CREDENTIALS, data=data))
+        await self._cluster.change(conditions, parts)
+
+    async def _remove_record(self, name: str, used: bool = False) -> None:
+        """Remove the record of a join. used: True if its token has been used up; otherwise, a valid one is restored."""
+        if self._record(name) is None:
+            return
+        conditions, parts = dict[str, int](), [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
+        token = self._token_of(name)
+        kept = self._cluster.state.get(tokens.used_path(token)) if token else None
+        if kept is not None:
+            conditions[kept.path] = kept.revision
+            parts.append(Part(op="rm", path=kept.path))
+            if not used and self._read_token(kept.path) is not None:
+                parts.append(Part(op="put", path=token, data=bytes(kept.data)))
+        try:
+            with contextlib.suppress(NoSuchEntry):  # the host removes the record too, at the end of its join
+                await self._cluster.change(conditions, parts)
+        except Conflict:  # the token has just been revoked
+            with contextlib.suppress(NoSuchEntry):
+                await self._cluster.change({}, parts[:1])
+
+
+def _reported(user: str) -> str:
+    """Return the end of an entry that names a user whom only the other host knows."""
+    return f"; the host reports the user {user}" if user else ""
+
+
+def _digest(ticket: str) -> str:
+    return hashlib.sha256(f"clusterd ticket {ticket}".encode()).hexdigest()
+
+
+def _texts(problems: list[Problem]) -> list[str]:
+    return [problem.message + (" (--force overrides this)" if problem.forced else "") for problem in problems]

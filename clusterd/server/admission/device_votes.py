@@ -1,0 +1,53 @@
+"""Gives the quorum device the votes that suit the nodes, after an interrupted change of nodes.
+
+The commands that add and remove nodes take the device's votes away first and give them back at the end. If such a
+command is interrupted, or runs on a node that leaves, the lowest-numbered member takes the last step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from clusterd.config import amend, device_section
+from clusterd.config.draft import ConfigDraft
+from clusterd.server.admission.admission import Cluster
+from transport.core import Log
+from transport.errors import ClusterError
+
+PATIENCE = 5.0
+"""Seconds without a configuration change after which a command counts as interrupted."""
+
+
+class DeviceVotes:
+    """Checks the votes of the quorum device. clock: returns monotonic seconds."""
+
+    def __init__(self, cluster: Cluster, clock: Callable[[], float], log: Log) -> None:
+        self._cluster = cluster
+        self._clock = clock
+        self._log = log
+        self._version = 0
+        self._since = 0.0  # when this configuration was first seen
+        self._checked = False  # True if this configuration needs no change
+
+    async def check(self) -> None:
+        """Change the device's votes if necessary. Must be called every few seconds."""
+        config = self._cluster.config
+        if config.config_version != self._version:
+            self._version, self._since, self._checked = config.config_version, self._clock(), False
+        if self._checked or self._clock() - self._since < PATIENCE or not self._cluster.first:
+            return
+        draft = ConfigDraft(config.text)
+        votes = device_section.wanted_votes(draft)
+        self._checked = device_section.has_votes(draft, votes)
+        try:
+            while not device_section.has_votes(draft, votes):
+                edit = partial(device_section.step_towards, votes=votes)
+                await self._cluster.configure(amend.next_version(draft.text, edit))
+                draft = ConfigDraft(self._cluster.config.text)
+            if not self._checked:
+                self._cluster.write_log(
+                    f"the quorum device has {votes} vote{'s' * (votes != 1)} now, to suit the nodes"
+                )
+        except ClusterError as error:  # another change is in progress, or the members need the device's votes
+            self._log.debug(f"quorum device: its votes cannot be changed yet: {error}")

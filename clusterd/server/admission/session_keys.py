@@ -1,0 +1,63 @@
+"""Chooses the key that signs session tickets, so that no removed node can sign one.
+
+Only one key is valid at a time. It is never an earlier cluster key, because a ticket signed with that could be renewed
+under the present one. So all sessions end when a node is removed or the cluster key is replaced.
+
+A member that was off during a removal may pass the new cluster key to the removed node. The key therefore also depends
+on SALT, a file that is replaced with the certificate authority. That member gets the file only after it has excluded
+the removed node. Without the file, tickets are those of version 0.3.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+from typing import Protocol
+
+from cfs.tree.state import TreeState
+from clusterd.auth.web_users import SALT
+from transport.errors import Refused
+
+
+class Cluster(Protocol):
+    """The parts of a node that logins use. Implemented by clusterd/server/admission/node_adapter.py."""
+
+    @property
+    def state(self) -> TreeState:
+        """The current tree. Raises Refused while it is not readable."""
+        ...
+
+    @property
+    def cluster_key(self) -> bytes: ...
+
+    @property
+    def is_key_exposed(self) -> bool:
+        """True from the removal of a node until the cluster key has been replaced."""
+        ...
+
+
+class SessionKeys:
+    """Derives the keys for tickets.
+
+    finishing: signs the tickets with which commands finish after they have ended all sessions (`Login.extend`).
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._own = os.urandom(32)
+        self.finishing = os.urandom(32)
+
+    def local(self) -> bytes:
+        """Return a key that only this process has. It changes with a removal and with the cluster key."""
+        return hmac.digest(self._own, bytes([self._cluster.is_key_exposed]) + self._cluster.cluster_key, "sha256")
+
+    def current(self) -> bytes:
+        """Return the key of all nodes, or `local` while that is exposed or unknown. Logins work without quorum."""
+        if self._cluster.is_key_exposed:
+            return self.local()
+        try:
+            salt = self._cluster.state.get(SALT)
+        except Refused:
+            return self.local()
+        key = self._cluster.cluster_key
+        return key if salt is None else hmac.digest(key, bytes(salt.data), "sha256")

@@ -1,0 +1,120 @@
+"""Lets each code of a second factor work only once, on all connected nodes, with and without quorum.
+
+Each node has a list with every user's latest claim: the time step of a code, and a random name for its use. It
+publishes the list as a status value, keeps it on its disk, and adds the lists of the others. Only a claim for a later
+step replaces another. A node accepts a code once all members show its own claim. Of two claims for one step, at most
+one can succeed, because each of the two nodes keeps the claim that it has seen first.
+
+Limit: nodes that are cut off from each other may each accept the same code.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+from collections.abc import Callable
+from typing import Any
+
+from cfs.node_status.service import ValueChanged
+from clusterd.health import running_version
+from clusterd.server.admission.member_query import INVALID, StatusValues
+from transport.errors import QueueFull, Refused
+from transport.ids import NodeId
+
+KEY = "clusterd/used-codes"
+"""The status value with a node's list."""
+MAX_USERS = 400
+"""Users whose latest claim is kept. More would not fit into a status value."""
+PATIENCE = 5.0
+"""Seconds to wait for the other members and for the disk."""
+_RECHECK = 0.2  # seconds; no event reports that a member has left
+
+Claims = dict[str, tuple[int, str]]
+"""User -> the time step of their latest code, and the name of its use."""
+
+
+class UsedCodes:
+    """The used codes that this node knows.
+
+    values: this node's access to the status values.
+    save:   writes the list to the disk, and then calls its second argument.
+    saved:  the list that was on the disk at the start; None if there was none.
+    """
+
+    def __init__(
+        self, values: StatusValues, save: Callable[[bytes, Callable[[], None]], None], saved: bytes | None = None
+    ) -> None:
+        self._values = values
+        self._save = save
+        self._claims = _decode(saved or b"")
+        self._saved = self._claims
+        self._news = asyncio.Event()
+
+    def publish(self) -> None:
+        """Send the list to the other nodes. Even an empty one shows that this node answers claims."""
+        self._values.set_value(KEY, json.dumps(self._claims, separators=(",", ":")).encode())
+
+    async def claim(self, user: str, step: int) -> bool:
+        """Use up a user's codes until this time step. Return False if this code or a later one was used before.
+
+        Raises Refused if a member does not answer. A disk that fails only delays the answer.
+        """
+        claim = (step, os.urandom(8).hex())
+        self._add({user: claim})
+        deadline = self._values.loop.time() + PATIENCE
+        while True:
+            shown = {node: self._claims_of(node).get(user, (0, "")) for node in self._answering_members()}
+            if self._claims.get(user) != claim or any(one != claim and one[0] >= step for one in shown.values()):
+                return False
+            silent = [node for node, one in shown.items() if one != claim]
+            late = self._values.loop.time() >= deadline
+            if not silent and (late or self._saved.get(user) == claim):
+                return True
+            if late:
+                names = ", ".join(self._values.names()[node] for node in silent)
+                raise Refused(f"{names} did not confirm that the code is unused: try again with the next code")
+            self._news.clear()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._news.wait(), min(_RECHECK, PATIENCE))
+
+    def on_value_changed(self, event: ValueChanged) -> None:
+        """Add the list of another node."""
+        if event.key == KEY and event.node != self._values.me:
+            with contextlib.suppress(QueueFull):  # without this node's answer, the other one refuses the code
+                self._add(self._claims_of(event.node))
+            self._news.set()
+
+    def _answering_members(self) -> list[NodeId]:
+        """Return the other members, except those of older versions, which accept no codes."""
+        get = self._values.get_value
+        others = (node for node in self._values.names() if node != self._values.me)
+        return [node for node in others if get(node, KEY) or not get(node, running_version.KEY)]
+
+    def _claims_of(self, node: NodeId) -> Claims:
+        return _decode(self._values.get_value(node, KEY))
+
+    def _add(self, claims: Claims) -> None:
+        later = {user: claim for user, claim in claims.items() if claim[0] > self._claims.get(user, (0, ""))[0]}
+        latest = sorted((self._claims | later).items(), key=lambda item: (item[1][0], item[0]))
+        merged = dict(latest[-MAX_USERS:])
+        if merged == self._claims:
+            return
+
+        def on_saved() -> None:
+            self._saved = merged
+            self._news.set()
+
+        self._claims = merged
+        self._save(json.dumps(merged).encode(), on_saved)
+        self.publish()
+
+
+def _decode(data: bytes) -> Claims:
+    """Return the list in a status value or file, or an empty one if it is not valid."""
+    try:
+        users: Any = json.loads(data)
+        return {str(user)[:32]: (int(users[user][0]), str(users[user][1])[:16]) for user in list(users)}
+    except (*INVALID, IndexError):
+        return {}

@@ -1,0 +1,220 @@
+"""Identifies the clients of the local socket and decides what they may do (docs/security.md).
+
+The kernel reports the connected process (SO_PEERCRED); the client's own claims are ignored. Root and the daemon's user
+may do everything. Members of one configured group may change ordinary files and use locks. Every local user may read
+status and quorum. The rules for access to files are in cfs/tree/permissions.py.
+
+The web service can act for a user of the web interface, if it sends that user's session ticket or API token in its
+hello. The connection then has only the permissions of that user.
+"""
+
+from __future__ import annotations
+
+import grp
+import ipaddress
+import os
+import pwd
+import socket
+import struct
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Literal, Protocol
+
+from cfs.tree import permissions
+from cfs.tree.permissions import Caller
+from transport.core import Log
+
+if TYPE_CHECKING:
+    from clusterd.control.requests import Request
+
+WEB_USER = "clusterd-web"
+"""The name of the web service's user."""
+SO_PEERGROUPS = 59  # from linux/socket.h, missing in the socket module
+_UCRED = struct.Struct("iII")
+_MAX_GROUPS = 65536  # NGROUPS_MAX
+
+
+Role = Literal["viewer", "admin"]
+
+
+@dataclass(frozen=True, slots=True)
+class WebUser:
+    """A user of the web interface or the API, who has proven their identity with a ticket or token."""
+
+    name: str
+    role: Role
+    is_token: bool = field(default=False, compare=False)
+
+
+class WebUsers(Protocol):
+    """Knows the users of the web interface. Implemented in clusterd/server/admission/login.py."""
+
+    def identify(self, credential: str) -> WebUser | None:
+        """Return the user with this session ticket or API token, or None if it is not valid or no longer valid.
+
+        Raises ClusterError if this cannot be checked now.
+        """
+        ...
+
+    def extend(self, credential: str) -> str:
+        """Return a credential that outlasts a change of the cluster's keys for a short time, or "" (session.py)."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """The credentials that a client process had when it connected.
+
+    user:    the user for whom the process acts, and whose permissions replace its own; None if it acts for itself.
+    address: the IP address from which that user has connected; "" if there is none.
+    login:   for a command of root's, the user behind sudo and their address, as the command reports them.
+    """
+
+    pid: int
+    uid: int
+    gid: int
+    groups: frozenset[int] = field(default=frozenset())
+    user: WebUser | None = None
+    address: str = ""
+    login: str = ""
+
+    @property
+    def account(self) -> str:
+        """The name in the record. Local users have numbers, because a lookup of their names could block."""
+        if self.user is not None:
+            return f"{self.user.name}@{'token' if self.user.is_token else 'pve'}"
+        return f"uid:{self.uid}" if self.uid else "root@pam"
+
+    @property
+    def origin(self) -> str:
+        """The text that follows the account in the record."""
+        return f" from {self.address}" if self.address else f" (login: {self.login})" if self.login else ""
+
+
+def peer_of(sock: socket.socket) -> Peer:
+    """Return the credentials of the process at the other end of a socket. Raises OSError if it has disconnected."""
+    pid, uid, gid = _UCRED.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
+    return Peer(pid, uid, gid, _groups(sock))
+
+
+def _groups(sock: socket.socket) -> frozenset[int]:
+    """Return the supplementary groups, or an empty set if the kernel does not report them (Linux before 4.13)."""
+    size = 64
+    while True:
+        try:
+            data = sock.getsockopt(socket.SOL_SOCKET, SO_PEERGROUPS, size * 4)
+        except OSError:  # ERANGE: more groups than fit
+            size *= 16
+            if size > _MAX_GROUPS:
+                return frozenset()
+            continue
+        return frozenset(struct.unpack(f"{len(data) // 4}I", data))
+
+
+@dataclass(frozen=True, slots=True)
+class Authority:
+    """The users with special permissions.
+
+    uid:   the daemon's user.
+    group: gid of the group that may change ordinary files, or None.
+    web:   uid of the web service, or None. It may forward requests from joining hosts, which authenticate themselves.
+    proxy: gid of Proxmox VE's web server, or None if that is not installed.
+    """
+
+    uid: int = field(default_factory=os.geteuid)
+    group: int | None = None
+    web: int | None = None
+    proxy: int | None = None
+
+    def owner(self, peer: Peer) -> bool:
+        """Return True for root, the daemon's user and administrators in the web interface."""
+        return peer.uid in (0, self.uid) if peer.user is None else peer.user.role == "admin"
+
+    def is_trusted(self, peer: Peer) -> bool:
+        """Return True for a process of root or the daemon's user that acts for itself."""
+        return peer.user is None and peer.uid in (0, self.uid)
+
+    def with_origin(self, peer: Peer, origin: object) -> Peer:
+        """Return the peer with the address or login that it reports, if it is believed."""
+        is_own = peer.uid in (0, self.uid)
+        if not isinstance(origin, str) or not origin or not (is_own or peer.uid == self.web):
+            return peer
+        try:
+            return replace(peer, address=str(ipaddress.ip_address(origin.partition("%")[0])))
+        except ValueError:
+            return replace(peer, login=origin[:80]) if is_own else peer
+
+    def caller(self, peer: Peer) -> Caller:
+        """Return the peer's rights in the tree."""
+        if self.owner(peer):
+            return Caller.ADMIN
+        if peer.user is not None:
+            return Caller.VIEWER
+        found = Caller.OTHER
+        for gid, role in ((self.group, Caller.GROUP), (self.proxy, Caller.PROXY)):
+            if gid == peer.gid or gid in peer.groups:
+                found |= role
+        return found
+
+    def may_change(self, peer: Peer) -> bool:
+        """Return True if the peer may change at least ordinary files."""
+        return self.owner(peer) or Caller.GROUP in self.caller(peer)
+
+    def may_view(self, peer: Peer) -> bool:
+        """Return True if the peer may read everything except private files and keys."""
+        return Caller.VIEWER in self.caller(peer)
+
+    def may_forward(self, peer: Peer) -> bool:
+        """Return True if the peer may forward requests from the network, with their secrets and addresses."""
+        return (peer.user is None and peer.uid == self.web) or self.owner(peer)
+
+    def is_preferred(self, peer: Peer) -> bool:
+        """Return True if the peer is exempt from the tight limits for users who may only read."""
+        return self.may_forward(peer) or self.may_change(peer)
+
+    def may_touch(self, peer: Peer, path: str) -> bool:
+        """Return True if the peer may see that this path exists."""
+        return permissions.may_list(self.caller(peer), path)
+
+    def refusal(self, peer: Peer, request: Request) -> tuple[str, str] | None:
+        """Return the message and hint if the peer has no right to a file or name in a request, or else None."""
+        if self.owner(peer):
+            return None
+        caller = self.caller(peer)
+        hint = "run the command with `sudo`" if peer.user is None else "log in as a user with the role admin"
+        for path in request.touched():
+            if not permissions.may_list(caller, path):
+                return f"{path or '/'}: only root and the daemon's user have access", hint
+        for path in request.read():
+            if not permissions.may_read(caller, path):
+                return f"{path or '/'}: only root, the daemon's user and members of its group may read files", hint
+        for path in request.changed():
+            if not permissions.may_change(caller, path):
+                return f"{path}: this path is reserved, so only root and the daemon's user may change it", hint
+        if name := request.reserved_name():
+            return f"{name} is reserved, so only root and the daemon's user may use it", hint
+        return None
+
+
+def read_authority(groups: tuple[str, ...], proxy: str | None, log: Log) -> Authority:
+    """Return a daemon's permission rules.
+
+    groups: names or gids. Members of the first group that exists may change ordinary files.
+    proxy:  the group of Proxmox VE's web server, or None if that is not installed.
+    """
+    return Authority(group=_gid(groups, log), web=_uid(WEB_USER), proxy=_gid((proxy,), log) if proxy else None)
+
+
+def _uid(name: str) -> int | None:
+    try:
+        return pwd.getpwnam(name).pw_uid
+    except KeyError:
+        return None
+
+
+def _gid(groups: tuple[str, ...], log: Log) -> int | None:
+    for name in groups:
+        try:
+            return int(name) if name.isdigit() else grp.getgrnam(name).gr_gid
+        except KeyError:
+            log.warning(f"local socket: group {name!r} does not exist")
+    return None

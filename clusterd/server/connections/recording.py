@@ -1,0 +1,29 @@
+"""Defines what the server reports for the record. Implemented in clusterd/server/handlers/record.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
+
+from clusterd.control.operation import Operation
+from clusterd.control.requests import Request
+from clusterd.server.connections.credentials import Peer
+
+OnAnswer = Callable[[Mapping[str, Any]], None]
+"""Called once with the response to a request, or with an empty one if the client has stopped waiting for it."""
+
+
+class Recorder(Protocol):
+    """Keeps the record."""
+
+    def on_request(self, caller: Peer, operation: Operation[Any], request: Request) -> OnAnswer | None:
+        """Return the function that records a request's outcome; None if it is not recorded."""
+        ...
+
+    def on_denied(self, caller: Peer, operation: Operation[Any]) -> None:
+        """Record that a caller lacks the permission for an operation."""
+        ...
+
+    def on_wrong_credential(self, caller: Peer, credential: str) -> None:
+        """Record that the ticket or token in a hello is not valid."""
+        ...

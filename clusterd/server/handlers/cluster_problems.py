@@ -1,0 +1,250 @@
+"""Collects the problems that this node sees, publishes them, and combines them with those of the other nodes."""
+
+from __future__ import annotations
+
+from asyncio import AbstractEventLoop, TimerHandle
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from cfs.node_status.service import STORE_STATE_KEY
+from clusterd.control.responses.status import Problem, Status
+from clusterd.health import clock_report, device_summary, problems
+from clusterd.health.may_fail import tolerance_problem
+from clusterd.health.problems import FailedLink, NodeReport
+from clusterd.node.node import Node
+from clusterd.server.handlers.device import device_status
+from clusterd.server.handlers.onsets import Onsets
+from transport.core import Log
+from transport.errors import Refused
+from transport.link.reasons import PathCode
+from transport.link.status import PathRow
+
+INTERVAL = 1.0
+"""Seconds between updates. A link must be down in two consecutive ones, because links come up one by one."""
+REFUSED_JOIN_TIME = 900.0
+"""Seconds for which a node that another program has tried to add counts as a problem, unless it joins."""
+SETTLING_TIME = 3.0
+"""Seconds for which fewer nodes may fail than the votes allow before that is a problem. It is normal in a new ring."""
+_CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at the same interval
+_MAX_NAME = 63  # of a host
+
+
+class ClusterProblems:
+    """Updates the list of problems every second from `start` until `close`.
+
+    version:   this daemon's version.
+    status:    returns this node's status, for which it calls `find`.
+    now:       returns the time on the cores' clock.
+    unix_time: converts a time on the cores' clock to Unix time.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        version: str,
+        *,
+        status: Callable[[], Status],
+        now: Callable[[], float],
+        unix_time: Callable[[float], float],
+    ) -> None:
+        self._node = node
+        self._version = version
+        self._status = status
+        self._now = now
+        self._unix_time = unix_time
+        self.restart: tuple[str, ...] = ()
+        """The settings that take effect only after this node restarts."""
+        self.fencing: tuple[str, ...] = ()
+        """The programs connected to this node that can fence nodes."""
+        self.all_fencing: tuple[str, ...] = ()
+        """The same for all members, as of the last update."""
+        self._own: dict[str, Problem] = {}
+        self._refused_join = "", 0.0  # the name of the node, and the time until which it is reported
+        self._down: frozenset[tuple[int, int]] = frozenset()  # (link, peer) at the last update
+        self._shared: list[Problem] = []  # as of the last update
+        self._from_clocks: list[Problem] = []
+        self._own_onsets, self._onsets = Onsets(), Onsets()  # of this node's report, and of the whole list
+        self._tolerant_at = now()  # when as much could last fail as the votes allow
+        self._updates = 0
+        self._published = b""
+        self._logged: set[str] = set()
+        self._timer: TimerHandle | None = None
+
+    def start(self, loop: AbstractEventLoop, set_value: Callable[[str, bytes], None], log: Log) -> None:
+        """Update the list now, and then every second. set_value: sets a status value; may raise Refused."""
+        self._timer = loop.call_later(INTERVAL, self.start, loop, set_value, log)
+        data = self.update()
+        if data != self._published:
+            with suppress(Refused):  # this node's other status values have used up the available space
+                set_value(problems.KEY, data)
+                self._published = data
+        for text in [one["text"] for one in self._shared if one["code"] == "node_cloned"]:
+            if text not in self._logged:
+                self._logged.add(text)
+                log.warning(f"duplicates: {text}")
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def set_own(self, check: str, problem: Problem | None) -> None:
+        """Set this node's problem for one check, or None if there is none."""
+        if problem is None:
+            self._own.pop(check, None)
+        else:
+            self._own[check] = problem
+
+    def on_join_refused(self, name: str) -> None:
+        """Report that another program has tried to add this node (foreign_joins.py)."""
+        self._refused_join = name[:_MAX_NAME], self._now() + REFUSED_JOIN_TIME
+
+    def find(self, status: Status) -> list[Problem]:
+        """Return the problems of the cluster, worst first. status: this node's current status."""
+        offline = any(not node["online"] for node in status["nodes"])
+        rows = self._node.endpoint.path_rows(self._now()) if offline else []
+        paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
+        found = problems.quorum_problems(status, paths)
+        if self._node.replica.missing_writes() and not self._node.replica.failed_disks:
+            found = [{**one, "fix": self._repair_hint()} if one["code"] == "store_read_only" else one for one in found]
+        shared = [*self._store_problems(status["quorum"]["members"]), *self._shared]
+        if status["cluster"].get("removed"):  # the arbiter is no longer this node's concern
+            shared = [one for one in shared if one["check"] != device_summary.CHECK]
+        if problems.gives_way(status):  # that problem includes the failed disk
+            shared = [one for one in shared if one["code"] != "disk_error"]
+        if missing := device_summary.witness_problem(status, self._repair_hint()):
+            found.append(missing)
+        if (fewer := tolerance_problem(status)) is None:
+            self._tolerant_at = self._now()
+        elif self._now() >= self._tolerant_at + SETTLING_TIME:
+            found.append(fewer)
+        if len(status["quorum"]["members"]) < 2:  # otherwise, `_shared` contains these links
+            disabled = {row.link: row.reason or "" for row in rows if row.state == "disabled"}
+            unknown = {row.peer for row in rows} - {row.peer for row in rows if row.state != "disabled"}
+            if self._node.endpoint.srp.is_duplicated:
+                unknown = {node["id"] for node in status["nodes"] if not node["local"]}
+            found = [one for one in found if one["node"] not in unknown]  # they may well be online
+            me, name = status["node"]["id"], status["node"]["name"]
+            found += [problems.disabled_link_problem(me, name, link, why) for link, why in sorted(disabled.items())]
+        found = problems.postpone_fixes([*found, *shared], status)
+        return self._onsets.date(problems.sort_problems(found), status["time"])
+
+    def update(self) -> bytes:
+        """Update the list. Return this node's report for the other nodes."""
+        node, config = self._node, self._node.active_config.config
+        members = node.configuration.members if node.configuration is not None else (node.me,)
+        own = self._own_report(members)
+        reports = {node.me: own}
+        found: list[Problem] = []
+        for member in members:
+            if member != node.me and (value := node.node_status.get_value(member, problems.KEY)) is not None:
+                reports[member] = NodeReport.decode(value.data)
+            reports.setdefault(member, NodeReport())
+            if (reason := node.node_status.get_value(member, problems.FIREWALL_KEY)) is not None:
+                found.append(
+                    problems.firewall_problem(member, config.name_of(member), reason.data.decode(errors="replace"))
+                )
+            found += reports[member].problems
+        if self._updates % _CLOCKS_EVERY == 0:
+            self._from_clocks = self._compare_clocks(members)
+        self._updates += 1
+        found += problems.link_problems(reports, config.name_of)
+        found += problems.restart_problems(reports, config.name_of)
+        self.all_fencing = tuple(sorted({program for report in reports.values() for program in report.fencing}))
+        if short := problems.fencing_problem(reports, config.transport.totem.token, config.name_of):
+            found.append(short)
+        found += self._from_clocks
+        found += problems.level_problems(node.replica.levels, node.replica.state.limits.level, config.name_of)
+        found += [
+            problems.warning("configuration", None, line, "clusterctl fs edit corosync.conf", code="config_warning")
+            for line in config.warnings
+        ]
+        self._shared = device_summary.join_connection_problems(found, config.name_of)
+        status = self._status()  # dates the problems even if nobody asks for them
+        others = [report.onsets for member, report in reports.items() if member != node.me]
+        self._onsets.adopt(others, started=status["time"] - status["node"]["uptime_s"])
+        return own._replace(onsets=self._onsets.by_kind()).encode()
+
+    def way_out(self) -> str:
+        """Return a sentence for a caller who cannot read the files, because this node's store is damaged."""
+        if hint := self._repair_hint():
+            return f"To bring back what is readable: {hint[0].lower()}{hint[1:]}"
+        return "The other nodes are restoring it: try again, or use one of them"
+
+    def _store_problems(self, members: list[int]) -> Iterator[Problem]:
+        """Yield the damaged stores and failed disks as they are now. A recovery must end its problem at once."""
+        node = self._node
+        for member in members or [node.me]:
+            if (state := node.node_status.get_value(member, STORE_STATE_KEY)) is not None:
+                name, trouble = node.active_config.config.name_of(member), state.data.decode(errors="replace")
+                yield problems.store_problem(member, name, trouble, self._repair_hint())
+
+    def _repair_hint(self) -> str | None:
+        """Return what an operator must do about damaged stores; None if the members restore them."""
+        node, config = self._node, self._node.active_config.config
+        if (best := node.replica.node_to_recover()) is None or node.configuration is None:
+            return None
+        absent = sorted(config.votes.keys() - set(node.configuration.members))
+        return problems.repair_hint(config.name_of(best), [config.name_of(other) for other in absent])
+
+    def _own_report(self, members: tuple[int, ...]) -> NodeReport:
+        name_of = self._node.active_config.config.name_of
+        rows = [row for row in self._node.endpoint.links.path_rows() if row.peer in members]
+        lossy = tuple((row.link, row.peer) for row in rows if row.code is PathCode.LOSSY)
+        rows = [row for row in rows if row.code is not PathCode.LOSSY]
+        down = {(row.link, row.peer): row for row in rows if row.state != "up"}
+        me = name_of(self._node.me)
+        lasting = [FailedLink(*key, problems.describe_path(row, me)) for key, row in down.items() if key in self._down]
+        self._down = frozenset(down)
+        found = [*self._own.values(), *self._refused_joins()]
+        if (damage := self._node.replica.damage_on_disk) and not self._node.replica.repairing:
+            found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
+        device = device_status(self._node, self._unix_time)
+        device = device if self._node.device.client is not None else None  # it has no connection on purpose
+        away = device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now()))
+        if away and (away["code"] != "arbiter_refuses" or self._node.replica.is_readable()):  # the key is in the tree
+            found.append(away)
+        if unwritable := device_summary.disk_problem(device):
+            found.append(unwritable)
+        client = self._node.device.client
+        if client is not None and client.status().heuristics is False:
+            found.append(device_summary.heuristics_problem(self._node.me, name_of))
+        found += [self._filtered_link(row) for row in rows if row.state == "up" and row.reason]
+        cloned = self._node.endpoint.security.cloned_peers(self._now())
+        if self._node.endpoint.srp.is_duplicated:
+            cloned.append(self._node.me)
+        found += [problems.identity_problem(node, name_of(node)) for node in cloned]
+        found = self._own_onsets.date(found, self._unix_time(self._now()))
+        return NodeReport(tuple(lasting), self.restart, tuple(found), self.fencing, lossy=lossy)
+
+    def _refused_joins(self) -> list[Problem]:
+        name, until = self._refused_join
+        me, nodes = self._node.me, self._node.active_config.config.transport.nodes
+        if not name or self._now() >= until or any(node.name == name for node in nodes.values()):
+            self._refused_join = "", 0.0
+            return []
+        return [problems.refused_join_problem(me, name, next(iter(nodes[me].addresses.values())))]
+
+    def _filtered_link(self, row: PathRow) -> Problem:
+        """Return the problem of a link that is up but drops packets because of their length."""
+        me = self._node.active_config.config.name_of(self._node.me)
+        text = f"link {row.link} from {me} to {row.name}: {row.reason}"
+        fix = "Find the firewall rule, tunnel or switch that drops these packets"
+        if row.code is PathCode.TRAINS_FILTERED:
+            fix = "Exempt the cluster's UDP ports from packet length rules on both hosts"
+        return problems.warning("firewall", self._node.me, text, fix, code="link_filtered")
+
+    def _compare_clocks(self, members: tuple[int, ...]) -> list[Problem]:
+        """Return the problems found by comparing the versions and clocks that the nodes have reported."""
+        node, now, name_of = self._node, self._now(), self._node.active_config.config.name_of
+        ahead, versions = {node.me: 0.0}, {node.me: self._version}
+        for member in members:
+            known = node.node_status.metrics.get(member)
+            if member == node.me or known is None:
+                continue
+            key = f"{clock_report.KEY}{name_of(member)}"
+            lines = [(self._unix_time(line.received_at), line.text) for line in known.history(now) if line.key == key]
+            if (report := clock_report.read_reports(lines)) is not None:
+                versions[member] = report.version
+                if report.ahead is not None:
+                    ahead[member] = report.ahead
+        return [*problems.clock_problems(ahead, name_of), *problems.version_problems(versions, name_of)]

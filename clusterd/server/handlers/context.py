@@ -1,0 +1,85 @@
+"""Defines the parts of a node that its handlers share."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import Protocol
+
+from cfs.io.discarded import DiscardedItem
+from cfs.io.history import History
+from cfs.replication.availability import LEAVING
+from clusterd.control.responses.files import Quarantined
+from clusterd.control.responses.status import Cut, Verification
+from clusterd.node.node import Node
+from clusterd.server.handlers.pending_changes import PendingChanges
+from clusterd.server.handlers.status import NodeViews
+from transport.errors import NoQuorum, Refused
+from transport.ids import LinkId
+from transport.io.driver import Driver
+from transport.link.events import Address
+
+
+class DaemonServices(Protocol):
+    """The daemon services that handlers use in addition to the node's cores."""
+
+    version: str
+    local: bool
+    """True in local mode: the node has no network sockets, and corosync.conf in its tree is an ordinary file."""
+    config_name: str
+    """The name of the configuration file, as shown in error messages about its content."""
+    group: int | None
+    """Id of the group whose members may change ordinary files, and read all but private files and keys, or None."""
+    history: History
+    """The changes to the tree that this node has recorded."""
+
+    def read_config(self) -> bytes:
+        """Return the current content of the configuration file. Raises ClusterError."""
+        ...
+
+    def config_refused(self, reasons: tuple[str, ...]) -> None:
+        """Log why a configuration was refused. A program that uses the mounted file system receives only an errno."""
+        ...
+
+    def config_written(self, version: int) -> None:
+        """Add a local client's configuration change to the cluster log, because editors do not log it."""
+        ...
+
+    async def discarded(self) -> list[DiscardedItem]: ...
+    async def read_discarded(self, ident: str, path: str) -> Quarantined: ...
+    async def verify_store(self) -> Verification: ...
+    def set_cuts(self, cuts: list[Cut]) -> None: ...
+    def send_probes(self, link: LinkId, address: Address, run: list[bytes]) -> None:
+        """Send datagrams from this node's socket for a link; if there are several, as a train."""
+        ...
+
+
+@dataclass(slots=True)
+class HandlerContext:
+    """The parts of a node that its handlers share.
+
+    leaving: whether this node is leaving the cluster. If so, it accepts no more requests.
+    """
+
+    loop: asyncio.AbstractEventLoop
+    node: Node
+    driver: Driver[object]
+    views: NodeViews
+    host: DaemonServices
+    pending: PendingChanges
+    leaving: bool = False
+
+    def require_staying(self) -> None:
+        """Raise NoQuorum if this node is leaving the cluster."""
+        if self.leaving:
+            raise NoQuorum(LEAVING)
+
+    def require_readable(self) -> None:
+        """Raise Refused while the tree is not readable."""
+        if reason := self.node.replica.read_refusal():
+            if self.node.replica.status().state == "damaged":
+                reason += f". {self.views.problems.way_out()}"
+            raise Refused(reason)
+
+    def stays_quorate(self) -> bool:
+        return not self.leaving and self.views.quorum()["quorate"]

@@ -1,0 +1,110 @@
+"""clusterd-terminal: runs `login` for one terminal in the web interface, which asks for an account of this host.
+
+systemd starts it for each connection of the web service (clusterd-terminal.socket), as root and in a unit of its own.
+The daemon decides whether the user may open a terminal, and the cluster log records each use.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import signal
+import socket
+import sys
+import time
+
+from clusterd import __version__
+from clusterd.client import Client, ClientError, Denied, NoDaemon
+from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host.log import configure_logging
+from clusterd.web.terminal.messages import MAX_LINE, InvalidMessage, Opening
+from clusterd.web.terminal.session import Session
+
+LOGIN = "/bin/login"
+_OPENING_TIMEOUT = 10.0
+_NAME = "clusterd-terminal"
+_RECORD_WITHIN = 60.0
+"""Seconds within which the end is recorded, because the daemon may be restarting."""
+
+
+def arguments() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="clusterd-terminal",
+        description="Run `login` for a terminal in the web interface. Standard input is the web service's connection.",
+        epilog="To allow terminals, run: clusterctl set web.terminal on",
+    )
+    add = parser.add_argument
+    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"the daemon's socket (default: {DEFAULT_SOCKET})")
+    add("--version", action="version", version=f"clusterd-terminal {__version__}")
+    return parser
+
+
+def main(argv: list[str] | None = None) -> int:
+    options = arguments().parse_args(argv)
+    log = configure_logging()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    browser = socket.socket(fileno=sys.stdin.fileno())
+    try:
+        opening = receive_opening(browser)
+        user = record_start(options.socket, opening)
+    except ClientError as error:
+        browser.sendall(f"{error.message}\r\n{error.hint}\r\n".encode())
+        return 0
+    except (InvalidMessage, OSError) as error:
+        log.error(f"invalid connection: {error}")
+        return 1
+    started = time.monotonic()
+    session = Session(browser, [LOGIN, "-h", opening.address])
+    session.run()
+    session.close()
+    record_end(options.socket, opening.address, user, time.monotonic() - started)
+    session.wait()
+    return 0
+
+
+def receive_opening(browser: socket.socket) -> Opening:
+    """Return the first message, and leave the following ones for the session. Raises InvalidMessage and OSError."""
+    browser.settimeout(_OPENING_TIMEOUT)
+    line = bytearray()
+    while not line.endswith(b"\n"):
+        data = browser.recv(1)
+        if not data or len(line) == MAX_LINE:
+            raise InvalidMessage("the first message is incomplete or too long")
+        line += data
+    return Opening.parse(bytes(line))
+
+
+def record_start(path: str, opening: Opening) -> str:
+    """Write to the cluster log that a user opens a terminal, and return the user's account.
+
+    Raises Denied if terminals are off or the user is not an administrator, and other ClientErrors.
+    """
+    with Client(path, name="clusterd-terminal", credential=opening.credential, origin=opening.address) as client:
+        if not client.status()["cluster"].get("terminal"):
+            raise Denied(
+                "Terminals in the web interface are off.", "To turn them on, run: clusterctl set web.terminal on"
+            )
+        user = client.connect().user
+        if "write" not in client.connect().may:
+            raise Denied(f"{user} may not open a terminal", "log in as a user with the role admin")
+    account = f"{user}@{'token' if opening.credential.count(':') == 1 else 'pve'}"
+    with Client(path, name=_NAME) as client:
+        client.write_log(f"a terminal was opened (by {account} from {opening.address})", tag=_NAME, user=account)
+    return account
+
+
+def record_end(path: str, address: str, user: str, seconds: float) -> None:
+    """Write the end and the duration of a session to the cluster log. The user's credential may have expired."""
+    minutes, rest = divmod(round(seconds), 60)
+    duration = f"{f'{minutes} min ' if minutes else ''}{rest} s"
+    deadline = time.monotonic() + _RECORD_WITHIN
+    while time.monotonic() < deadline:
+        with contextlib.suppress(NoDaemon), Client(path, name="clusterd-terminal") as client:
+            text = f"a terminal was closed after {duration} (by {user} from {address})"
+            client.write_log(text, tag=_NAME, user=user)
+            return
+        time.sleep(1.0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

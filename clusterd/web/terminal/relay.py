@@ -1,0 +1,224 @@
+"""Connects browsers to the terminals of all nodes.
+
+The terminal itself is a process of clusterd-terminal on its node, which this service reaches through a local socket.
+The terminal of another node is reached through the web service there. Its certificate must come from the cluster's own
+authority, because it receives the user's credential.
+
+This module only passes messages on. clusterd/web/terminal/ asks the daemon whether the user may open a terminal.
+Each web service on the way closes the terminal when the user's session or API token ends, or cannot be checked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
+from typing import Any
+
+from starlette.requests import Request
+from starlette.routing import BaseRoute, WebSocketRoute
+from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
+from websockets.asyncio.client import ClientConnection, connect
+from websockets.exceptions import ConnectionClosed, InvalidHandshake
+
+from clusterd.client import AsyncClient, ClientError, Denied, NotFound
+from clusterd.control.responses.status import Node, Status
+from clusterd.host.tls import host_names
+from clusterd.paths import AUTHORITY
+from clusterd.web.callers import Callers, credential_of
+from clusterd.web.requests import address_of
+from transport.io.failures import log_exception
+
+SOCKET = "/run/clusterd-terminal.sock"
+"""Where systemd accepts connections for clusterd-terminal."""
+MAX_MESSAGE = 64 * 1024
+"""Maximum number of bytes in a message from a browser, as in clusterd/web/terminal/messages.py."""
+LAST_SECONDS = 4.0
+"""Seconds for which a terminal outlasts its session, so that `clusterctl delnode` can finish in it."""
+UNCHECKED_SECONDS = 60.0
+"""Seconds for which a terminal stays open while the daemon does not answer, so that it can be restarted there."""
+_CONNECT_TIMEOUT = 10.0
+_PIECE = 16 * 1024
+
+Output = AsyncIterator[bytes]
+Send = Callable[[str], Awaitable[None]]
+
+
+async def load_page(request: Request, _: AsyncClient, status: Status) -> Mapping[str, Any]:
+    """Return the variables of the page with a terminal."""
+    return {"node": _find_node(status, request.path_params["name"])}
+
+
+class Terminals:
+    """Serves the WebSockets of terminals."""
+
+    def __init__(self, callers: Callers) -> None:
+        self._callers = callers
+
+    @property
+    def routes(self) -> list[BaseRoute]:
+        return [
+            WebSocketRoute("/nodes/{name}/terminal", self.open),  # for browsers
+            WebSocketRoute("/terminal", self.open),  # the terminal of this node, for other nodes
+        ]
+
+    async def open(self, browser: WebSocket) -> None:
+        """Connect a browser, or another node's web service, to a terminal until one of them ends."""
+        try:
+            credential = credential_of(browser)
+            async with self._callers.client_for(browser) as cluster:
+                if "write" not in (await cluster.connect()).may:
+                    raise Denied("only administrators can open a terminal")
+                status = await cluster.status()
+                name = browser.path_params.get("name", status["node"]["name"])
+                node = _find_node(status, name)
+                authority = b"" if node["local"] else (await cluster.cat(AUTHORITY))["data"]
+                if not node["local"]:  # the other node sees only this node's address
+                    await cluster.write_log(f"a terminal on {name} was requested from {address_of(browser)}")
+        except ClientError:
+            await browser.close()  # the browser receives status 403
+            return
+        address = address_of(browser)
+        await browser.accept()
+        with contextlib.suppress(WebSocketDisconnect):
+            try:
+                if node["local"]:
+                    await self._until_revoked(browser, _open_here(browser, credential, address))
+                else:
+                    await self._until_revoked(browser, _open_there(browser, node, credential, authority))
+            except OSError as error:
+                await browser.send_bytes(f"No terminal on {name}: {error.strerror or error}\r\n".encode())
+            if browser.application_state is WebSocketState.CONNECTED:
+                await browser.close()
+
+    async def _until_revoked(self, browser: WebSocket, terminal: Coroutine[Any, Any, None]) -> None:
+        """Run a terminal until it ends or its user is no longer an administrator. Raises the terminal's errors."""
+        running = asyncio.create_task(terminal)
+        revoked = asyncio.create_task(self._callers.wait_until_revoked(browser, "write", UNCHECKED_SECONDS))
+        tasks = running, revoked
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([running], timeout=LAST_SECONDS)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        if not running.cancelled():
+            running.result()
+        elif revoked.result():
+            await browser.send_bytes(b"\r\nYour session has ended. Log in again.\r\n")
+        else:
+            await browser.send_bytes(b"\r\nclusterd cannot check your session. Use SSH or the console.\r\n")
+
+
+async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
+    """Use a terminal of this node. Raises OSError."""
+    reader, writer = await asyncio.open_unix_connection(SOCKET)
+
+    async def send(text: str) -> None:
+        writer.write(text.encode())
+        await writer.drain()
+
+    async def output() -> Output:
+        while data := await reader.read(_PIECE):
+            yield data
+
+    try:
+        first = b""
+        with contextlib.suppress(ConnectionError):
+            await send(json.dumps({"credential": credential, "address": address}) + "\n")
+            first = await reader.read(_PIECE)
+        if not first:
+            raise OSError("too many are open, or the service has failed; see journalctl -u 'clusterd-terminal@*'")
+        await browser.send_bytes(first)
+        await _pass_messages(browser, output(), send)
+    finally:
+        writer.transport.abort()  # `close` would wait until the terminal has read everything
+
+
+class _NodeConnection(ClientConnection):
+    """A connection that checks the node's name in the certificate before it sends its request.
+
+    TLS itself would also send the name, and the node might answer that with its own certificate.
+    """
+
+    async def handshake(self, *args: Any, **kwargs: Any) -> None:
+        name, fields = self.protocol.uri.host, self.transport.get_extra_info("peercert")
+        if name not in {*host_names(fields), *(one for _, one in fields.get("subjectAltName", ()))}:
+            raise OSError(f"the certificate is not valid for {name}")
+        await super().handshake(*args, **kwargs)
+
+
+async def _open_there(browser: WebSocket, node: Node, credential: str, authority: bytes) -> None:
+    """Use a terminal of another node through the web service there. Raises OSError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False  # see _NodeConnection
+    context.load_verify_locations(cadata=authority.decode("ascii"))
+    headers = {"authorization": f"Bearer {credential}"}
+    port = browser.scope["server"][1]  # all nodes use the same
+    failures = []
+    for host in node["addresses"]:
+        connecting = connect(
+            f"wss://{node['name']}/terminal",
+            host=host,
+            port=port,
+            ssl=context,
+            server_hostname="",
+            create_connection=_NodeConnection,
+            additional_headers=headers,
+            compression=None,
+            proxy=None,
+            open_timeout=_CONNECT_TIMEOUT,
+        )
+        try:
+            other = await connecting
+        except (InvalidHandshake, OSError) as error:
+            failures.append(f"{host} port {port}: {error}")
+            continue
+
+        async def output() -> Output:
+            async for data in other:  # noqa: B023  used before the loop continues
+                yield data if isinstance(data, bytes) else data.encode()
+
+        async with other:
+            with contextlib.suppress(ConnectionClosed):
+                await _pass_messages(browser, output(), other.send)
+        return
+    raise OSError("; ".join(failures))
+
+
+_DISCONNECTED = (OSError, ConnectionClosed, WebSocketDisconnect, RuntimeError)  # the last: a send after the close
+
+
+async def _pass_messages(browser: WebSocket, output: Output, send: Send) -> None:
+    """Pass messages on in both directions until one side disconnects."""
+
+    async def pass_input() -> None:
+        async for text in browser.iter_text():
+            await send(text)
+
+    async def pass_output() -> None:
+        async for data in output:
+            await browser.send_bytes(data)
+
+    running = [asyncio.create_task(pass_input()), asyncio.create_task(pass_output())]
+    try:
+        await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in running:
+            task.cancel()
+        await asyncio.wait(running)
+        for task in running:
+            error = None if task.cancelled() else task.exception()
+            if error is not None and not isinstance(error, _DISCONNECTED):
+                log_exception("internal error in a terminal", error)
+
+
+def _find_node(status: Status, name: str) -> Node:
+    """Return the node with this name. Raises NotFound."""
+    for node in status["nodes"]:
+        if node["name"] == name:
+            return node
+    raise NotFound(f"{name[:63]} is not a node of this cluster", "it may have been removed or renamed")
