@@ -6,7 +6,7 @@ import contextlib
 import time
 from typing import TYPE_CHECKING
 
-from clusterd.cli.active_config import load_active_config
+from clusterd.admin.active_config import load_active_config
 from clusterd.cli.cluster.membership import check_not_removed, describe_member
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext

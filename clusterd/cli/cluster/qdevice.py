@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.active_config import load_active_config
+from clusterd.admin.active_config import load_active_config
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, check_may_change, confirm, prompt_secret, read_secret

@@ -76,7 +76,7 @@ def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> N
     held: keeps the lock until the daemon stops.
     Raises Timeout.
     """
-    from clusterd.cli.active_config import load_active_config
+    from clusterd.admin.active_config import load_active_config
 
     while _has_quorum(status := client.status()):
         left = None if deadline is None else max(0.001, deadline - time.monotonic())

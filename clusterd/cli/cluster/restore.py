@@ -80,8 +80,8 @@ def _date(backup: Backup) -> str:
 
 def _restore_files(context: CommandContext, client: Client, backup: Backup, origin: Origin) -> int:
     from clusterd.admin.backup import access, restored_tree
+    from clusterd.admin.files.restoring import Restoration, compare, current_entries, exclusion_reason, find_revived
     from clusterd.admin.guests import join_first
-    from clusterd.cli.files.restoring import Restoration, compare, current_entries, exclusion_reason, find_revived
     from clusterd.config import held_guests
 
     cluster = client.connect().cluster
@@ -131,7 +131,7 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup, orig
     done = Restoration([entry for entry in chosen if entry.path in plan], paths, overwrite=True)
     done.run(client, current)
     answer |= {"entries": done.rows, "revived": done.revived}
-    context.print_answer(answer, lambda: "\n".join(done.lines()))
+    context.print_answer(answer, lambda: "\n".join(map(printable, done.lines())))
     return done.status
 
 

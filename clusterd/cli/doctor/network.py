@@ -13,6 +13,7 @@ from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.control.hints import after_quorum
+from clusterd.firewall.blocked_ports import allow_ports, saved_rules
 from clusterd.firewall.packet_filter import Fate, Packet, PacketFilter
 from clusterd.host import interfaces, sockets
 
@@ -91,15 +92,6 @@ def firewall(facts: NodeFacts) -> Finding:
     return found
 
 
-def saved_rules() -> dict[str, str]:
-    """Return the rules of iptables by family, because nft does not show their details."""
-    found = {}
-    for family, program in (("ip", "iptables-nft-save"), ("ip6", "ip6tables-nft-save")):
-        with contextlib.suppress(OSError, subprocess.SubprocessError):
-            found[family] = subprocess.run([program], capture_output=True, text=True, timeout=10, check=True).stdout
-    return found
-
-
 def _legacy_tables() -> str:
     """Return the tables of iptables-legacy, which nft does not list."""
     found = []
@@ -150,20 +142,6 @@ def check_ruleset(ruleset: str, packets: Sequence[Packet], saved: Mapping[str, s
     if doubtful := next((chain for _, fate, chain in fates if fate is Fate.UNKNOWN), None):
         return skipped(printable(f"cannot determine whether chain {doubtful} accepts the cluster's ports"))
     return ok(f"nftables accepts UDP {', '.join(sorted({str(packet.target_port) for packet in packets}))}")
-
-
-def allow_ports(ports: list[str], chain: str, inward: bool, ufw: bool, protocol: str = "udp") -> str:
-    """Return the command that accepts these ports. ufw: True if ufw manages the rules of iptables.
-
-    The new rule must be the first one, because the chain's last rule may drop everything.
-    """
-    if ufw and chain.startswith("ip"):
-        return f"ufw prepend allow {'' if inward else 'out '}{','.join(ports)}/{protocol}"
-    if chain.startswith("inet firewalld ") and inward:  # fixed format
-        added = " ".join(f"--add-port={port}/{protocol}" for port in ports)
-        return f"firewall-cmd --permanent {added} && firewall-cmd --reload"
-    wanted = f"{{ {', '.join(ports)} }}" if len(ports) > 1 else ports[0]
-    return f"nft insert rule {chain} {protocol} dport {wanted} accept"
 
 
 def shared_interfaces(facts: NodeFacts) -> Finding:

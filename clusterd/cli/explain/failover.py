@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from clusterd.cli.active_config import load_active_config
+from clusterd.admin.active_config import load_active_config
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client.errors import Failed

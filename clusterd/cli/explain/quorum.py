@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import combinations, combinations_with_replacement
 from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.active_config import load_active_config
+from clusterd.admin.active_config import load_active_config
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client.errors import Failed

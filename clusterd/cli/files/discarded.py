@@ -14,9 +14,9 @@ from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from clusterd.admin.files.restoring import Restoration, compare, current_entries
 from clusterd.cli.context import CommandContext
 from clusterd.cli.files.files import print_data
-from clusterd.cli.files.restoring import Restoration, compare, current_entries
 from clusterd.cli.output import print_error, printable
 from clusterd.client import (
     Conflict,
@@ -165,7 +165,9 @@ def _restore_all(
     """Restore entries, and return the exit status (see Restoration.status)."""
     done = Restoration(chosen, named, overwrite=bool(context["overwrite"]))
     done.run(client, current_entries(client))
-    context.print_answer({"id": ident, "entries": done.rows, "revived": done.revived}, lambda: "\n".join(done.lines()))
+    context.print_answer(
+        {"id": ident, "entries": done.rows, "revived": done.revived}, lambda: "\n".join(map(printable, done.lines()))
+    )
     return done.status
 
 

@@ -97,7 +97,7 @@ def _sizes(row: dict[str, Any]) -> str:
 
 def restore(context: CommandContext) -> int:
     from cfs.log.dropped_tail import DiscardedEntry
-    from clusterd.cli.files.restoring import Restoration, current_entries
+    from clusterd.admin.files.restoring import Restoration, current_entries
     from clusterd.cli.steps import check_may_change
 
     path, revision = _plain(context["PATH"]), context["revision"]
@@ -120,5 +120,5 @@ def restore(context: CommandContext) -> int:
         done = Restoration(chosen, [path], overwrite=True)
         done.run(client, current)
     answer = {"path": path, "revision": revision, "entries": done.rows, "revived": done.revived}
-    context.print_answer(answer, lambda: "\n".join(done.lines()))
+    context.print_answer(answer, lambda: "\n".join(map(printable, done.lines())))
     return done.status

@@ -54,7 +54,7 @@ def up(context: CommandContext) -> int:
 def _set_up_arbiter(lab: Lab, progress: waiting.Progress) -> None:
     """Let the lab's arbiter vote for its cluster, unless it already does."""
     from clusterd.admin import quorum_device
-    from clusterd.cli.active_config import load_active_config
+    from clusterd.admin.active_config import load_active_config
     from clusterd.qnetd.local_client import ask
 
     with Client(lab.socket(1), name="lab") as client:

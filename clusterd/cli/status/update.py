@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from clusterd import __version__
-from clusterd.cli.active_config import load_active_config
+from clusterd.admin.active_config import load_active_config
 from clusterd.cli.cluster.restart import missing_nodes
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable

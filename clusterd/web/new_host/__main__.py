@@ -13,7 +13,6 @@ import json
 import socket
 import sys
 
-from clusterd.admin.host_requests import MAX_REQUEST
 from clusterd.client import AsyncClient
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import configure_logging
@@ -22,6 +21,7 @@ from clusterd.web import limits
 from clusterd.web.__main__ import Server
 from clusterd.web.app import make_app
 from clusterd.web.changes import Changes
+from clusterd.web.new_host.host_requests import MAX_REQUEST
 from clusterd.web.new_host.one_time_link import OneTimeLink
 from clusterd.web.new_host.pages import SetupPages
 from clusterd.web.new_host.root_process import RootProcess

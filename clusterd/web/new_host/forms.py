@@ -8,10 +8,10 @@ from typing import Any, NamedTuple, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from clusterd.admin import join_info
-from clusterd.admin.host_requests import Create, Join
 from clusterd.auth import tokens
 from clusterd.client import UsageError
 from clusterd.control.errors import first_problem
+from clusterd.web.new_host.host_requests import Create, Join
 
 LINK, PRIORITY = "link ", "priority "
 """Start of the names of the fields that set the link of an address, and its priority."""

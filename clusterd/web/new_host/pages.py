@@ -16,12 +16,12 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.routing import BaseRoute, Route
 
-from clusterd.admin.host_requests import Create, Join, ListNetworks
 from clusterd.client import ClientError, UsageError
 from clusterd.host import proxmox
 from clusterd.web.changes import Changes, stream
 from clusterd.web.commands import Command
 from clusterd.web.new_host.forms import read_create, read_join
+from clusterd.web.new_host.host_requests import Create, Join, ListNetworks
 from clusterd.web.new_host.one_time_link import OneTimeLink
 from clusterd.web.new_host.root_process import RootProcess
 from clusterd.web.pages.login import set_theme

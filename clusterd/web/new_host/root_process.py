@@ -1,4 +1,4 @@
-"""Sends requests to the process with root's permissions that has started this one (clusterd/cli/web/setup_requests.py).
+"""Sends requests to the root process that has started this one (setup_requests.py).
 
 It handles one request at a time, so further ones wait.
 """
@@ -10,8 +10,8 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from clusterd.admin.host_requests import Request
 from clusterd.client import Failed
+from clusterd.web.new_host.host_requests import Request
 
 
 class RootProcess:

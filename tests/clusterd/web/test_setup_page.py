@@ -8,12 +8,12 @@ from typing import Any, cast
 import pytest
 from starlette.testclient import TestClient
 
-from clusterd.admin.host_requests import Create, Join, ListNetworks, Request
 from clusterd.admin.join_info import JoinInfo
 from clusterd.client import AsyncClient
 from clusterd.web.app import make_app
 from clusterd.web.changes import Changes
 from clusterd.web.new_host.forms import Invitation, find_invitation
+from clusterd.web.new_host.host_requests import Create, Join, ListNetworks, Request
 from clusterd.web.new_host.one_time_link import OneTimeLink
 from clusterd.web.new_host.pages import SetupPages
 from clusterd.web.new_host.root_process import RootProcess

@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives import serialization
 
 from clusterd.admin import own_certificate
 from clusterd.admin.certificates import CertificatePair
+from clusterd.admin.files.restoring import exclusion_reason
 from clusterd.auth.web_users import TOKEN_USES
-from clusterd.cli.files.restoring import exclusion_reason
 from clusterd.client import Client
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, load_own_certificate
 from clusterd.server.handlers.own_certificate_check import OwnCertificateCheck

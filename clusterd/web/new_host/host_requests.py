@@ -1,4 +1,4 @@
-"""Defines the requests that the setup page sends to its root process (clusterd/cli/web/setup_page.py).
+"""Defines the requests that the setup page sends to its root process (clusterd/web/new_host/setup_page.py).
 
 The page runs without privileges and talks to the network. Therefore the root process accepts only these requests, and
 checks every field again before it becomes part of a command line. Each request and each answer is a line of JSON.

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.cli.web.blocked_ports import check_ports
+from clusterd.firewall.blocked_ports import check_ports
 from clusterd.firewall.packet_filter import Packet
 from tests.clusterd.cli.test_packet_filter import ACCEPT, DROP, ruleset, when
 

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from clusterd.admin.backup import access
-from clusterd.cli.output import printable
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
 from clusterd.config import held_guests
 
@@ -129,7 +128,7 @@ class Restoration:
                 text = RESULTS[row["result"]]
                 if row["result"] == "other" and self.overwrite:
                     text = "kept the current version, which is of another type or was changed just now"
-                yield f"{printable(row['path'])}  {text}{printable(why)}"
+                yield f"{row['path']}  {text}{why}"
         if same:
             yield f"{same} of {len(self.rows)} {'was' if same == 1 else 'were'} already in the tree"
         yield from (f"revived: {access.describe(one)}" for one in self.revived)

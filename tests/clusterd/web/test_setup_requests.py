@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin.host_requests import MAX_REQUEST
-from clusterd.cli.web import setup_requests
-from clusterd.cli.web.setup_requests import SetupRequests
+from clusterd.web.new_host import setup_requests
+from clusterd.web.new_host.host_requests import MAX_REQUEST
+from clusterd.web.new_host.setup_requests import SetupRequests
 
 TOKEN = "AS6L2VA5CBQDNPEDIVVJILZO7M.NV2ZDQ4YIJYROGP2"
 FAKE = """

@@ -1,4 +1,4 @@
-"""Checks whether this host's firewall blocks browsers."""
+"""Checks whether this host's firewall blocks ports, and builds the command that opens them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import subprocess
 from collections.abc import Sequence
 
-from clusterd.cli.doctor.network import allow_ports, saved_rules
 from clusterd.firewall.packet_filter import Fate, Packet, PacketFilter
 from clusterd.host import interfaces
 
@@ -38,3 +37,26 @@ def check_ports(ruleset: str, saved: dict[str, str], packet: Packet, ports: Sequ
     listed, chain = [str(port) for port in blocked], next(iter(blocked.values()))
     command = allow_ports(listed, chain, inward=True, ufw="ufw-user-input" in ruleset, protocol="tcp")
     return f"this host's firewall blocks browsers on TCP {' and '.join(listed)}; to accept them, run: {command}"
+
+
+def saved_rules() -> dict[str, str]:
+    """Return the rules of iptables by family, because nft does not show their details."""
+    found = {}
+    for family, program in (("ip", "iptables-nft-save"), ("ip6", "ip6tables-nft-save")):
+        with contextlib.suppress(OSError, subprocess.SubprocessError):
+            found[family] = subprocess.run([program], capture_output=True, text=True, timeout=10, check=True).stdout
+    return found
+
+
+def allow_ports(ports: list[str], chain: str, inward: bool, ufw: bool, protocol: str = "udp") -> str:
+    """Return the command that accepts these ports. ufw: True if ufw manages the rules of iptables.
+
+    The new rule must be the first one, because the chain's last rule may drop everything.
+    """
+    if ufw and chain.startswith("ip"):
+        return f"ufw prepend allow {'' if inward else 'out '}{','.join(ports)}/{protocol}"
+    if chain.startswith("inet firewalld ") and inward:  # fixed format
+        added = " ".join(f"--add-port={port}/{protocol}" for port in ports)
+        return f"firewall-cmd --permanent {added} && firewall-cmd --reload"
+    wanted = f"{{ {', '.join(ports)} }}" if len(ports) > 1 else ports[0]
+    return f"nft insert rule {chain} {protocol} dport {wanted} accept"

@@ -1,6 +1,6 @@
-"""`web` on a host that is not in a cluster: opens a page that creates or joins one.
+"""Opens the setup page, which creates or joins a cluster. `clusterctl web` does this on a host without one.
 
-The page is served by a process without privileges (clusterd/web/new_host/). This process keeps root's permissions and
+The page is served by a process without privileges (__main__.py). This process keeps root's permissions and
 answers the page's requests. It listens to nobody else.
 """
 
@@ -16,24 +16,22 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import Any, TypedDict
 
 from clusterd.admin import addresses, certificates, create
-from clusterd.admin.host_requests import Create, Join
 from clusterd.admin.processes.detached import service_environment
 from clusterd.admin.processes.program import module_command
-from clusterd.cli.context import CommandContext
-from clusterd.cli.output import printable
-from clusterd.cli.web.blocked_ports import find_blocked_ports
-from clusterd.cli.web.setup_requests import IDLE, SetupRequests
 from clusterd.client import Client, ClientError, Failed, UsageError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.firewall.blocked_ports import find_blocked_ports
 from clusterd.host import interfaces, proxmox
 from clusterd.host.sockets import listen
 from clusterd.server.connections.credentials import WEB_USER
 from clusterd.state.node_paths import require_root
+from clusterd.web.new_host.host_requests import Create, Join
+from clusterd.web.new_host.setup_requests import IDLE, SetupRequests
 from transport.link.events import format_address
 
 SETUP_PORT = WEB_PORT + 1
@@ -41,12 +39,27 @@ _START = 20.0
 """Seconds within which the page's process must be ready, and a new daemon must answer."""
 
 
-def open_setup_page(context: CommandContext) -> int:
-    """Serve the page until this host has created or joined a cluster, nobody uses it any more, or Ctrl-C."""
+class OpenPage(TypedDict):
+    """The address of the page. expires: Unix time. fingerprint: of its temporary certificate."""
+
+    url: str
+    expires: float
+    port: int
+    fingerprint: str
+    warnings: list[str]
+
+
+def serve_setup_page(address: str | None, on_open: Callable[[OpenPage], None], show: Callable[[str], None]) -> bool:
+    """Serve the page until it is idle or Ctrl-C is pressed. Return True if this host has created or joined a cluster.
+
+    address: the address at which browsers reach this host, or None to choose one.
+    on_open: called once browsers can connect.
+    show:    called with each line of progress.
+    Raises Denied and Failed.
+    """
     require_root()
-    context.prepare_stream()
     name = create.host_name()
-    address = context["address"] or _own_address(name)
+    address = address or _own_address(name)
     certificate = _temporary_certificate(name, address)
     secret = secrets.token_urlsafe(24)
     with _listen() as listening, contextlib.closing(_start(listening)) as channel:
@@ -55,22 +68,19 @@ def open_setup_page(context: CommandContext) -> int:
         names = [one.lower() for one in (name, address)]
         start = {"certificate": pair, "once": secret, "host": name, "names": names}
         _await_ready(channel, start)
-        answer: dict[str, Any] = {
+        page: OpenPage = {
             "url": f"https://{format_address((address, port))}/login?once={secret}",
             "expires": time.time() + IDLE,
             "port": port,
             "fingerprint": certificates.fingerprint(certificate.certificate),
             "warnings": list(filter(None, [find_blocked_ports(address, (port, proxmox.web_port()))])),
         }
-        context.print_answer(answer, lambda: _explain(answer))
-        show = (lambda _: None) if context.json else (lambda text: context.write(printable(text.rstrip("\n")) + "\n"))
+        on_open(page)
         requests = SetupRequests(channel, module_command("clusterd.cli"), show, describe_new_member)
         listening.close()  # the other process has it
         with _survive_hangup(requests), contextlib.suppress(KeyboardInterrupt):
             requests.serve()
-    if requests.done is None:
-        context.print_note("The page is closed. This host is not in a cluster.")
-    return 0
+    return requests.done is not None
 
 
 def describe_new_member(request: Create | Join) -> dict[str, str]:
@@ -87,23 +97,6 @@ def describe_new_member(request: Create | Join) -> dict[str, str]:
             found["once"] = client.create_web_link()["secret"]
         found["certificate"] = certificates.fingerprint(client.web_identity()["certificate"].encode())
     return found
-
-
-def _explain(answer: dict[str, Any]) -> str:
-    pairs = answer["fingerprint"].split(":")
-    return "\n".join(
-        (
-            answer["url"],
-            "",
-            "This host is not in a cluster. Open the link in a browser to create or join one.",
-            f"It works for one browser, and stays open for {IDLE / 60:.0f} minutes. To close it, press Ctrl-C.",
-            "",
-            "The browser warns about the temporary certificate. It has this fingerprint:",
-            f"  {':'.join(pairs[:16])}:",
-            f"  {':'.join(pairs[16:])}",
-            *(f"\n!!  {warning}" for warning in answer["warnings"]),
-        )
-    )
 
 
 def _own_address(name: str) -> str:

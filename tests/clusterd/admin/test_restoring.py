@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from cfs.log.dropped_tail import DiscardedEntry
-from clusterd.cli.files.restoring import Restoration, compare, current_entries, exclusion_reason
+from clusterd.admin.files.restoring import Restoration, compare, current_entries, exclusion_reason
 from clusterd.client import Client, NoQuorum
 from tests.clusterd.conftest import ServedNode
 from transport import errors

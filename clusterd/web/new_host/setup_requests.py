@@ -1,7 +1,7 @@
 """Answers the requests of the setup page with root's permissions.
 
 An attacker may have taken over the page's process. Therefore this process accepts only the requests in
-clusterd/admin/host_requests.py, one at a time, and runs the same commands as an administrator would. It answers with
+host_requests.py, one at a time, and runs the same commands as an administrator would. It answers with
 lines of JSON: {"output": text} for each line of a command's output, then an object with the exit status or an error.
 """
 
@@ -18,9 +18,9 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from clusterd.admin.host_requests import MAX_REQUEST, Create, Join, ListNetworks, read_request
 from clusterd.admin.surroundings import find_surroundings
 from clusterd.control.errors import first_problem
+from clusterd.web.new_host.host_requests import MAX_REQUEST, Create, Join, ListNetworks, read_request
 
 IDLE = 600.0
 """Seconds without a request after which the page ends."""
