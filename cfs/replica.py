@@ -1,6 +1,7 @@
 """Implements this node's copy of the store.
 
-Ring messages and disk answers go in; messages, disk requests and answers to callers come out. docs/protocol-store.md
+Ring messages and disk answers go in; messages, disk requests and answers to callers come out.
+docs/internals/store-protocol.md
 specifies the messages and the rules, and explains why the rules are safe. The parts, in cfs/replication/:
     ring_session.py   everything that belongs to one configuration
     primary.py        the state that all members of a configuration share
@@ -226,8 +227,9 @@ class Replica(ReplicaView):
     def set_device(self, configured: bool, now: float) -> None:
         """Set whether a quorum device with a host is configured.
 
-        If so, half of the data continues only with the arbiter's vote (docs/protocol-store.md, "Half of the data").
-        This takes effect once every node supports DEVICE_LEVEL (cfs/limits.py). Until then, half never continues.
+        If so, half of the data continues only with the arbiter's vote (docs/internals/store-protocol.md, "Half of the
+        data"). This takes effect once every node supports DEVICE_LEVEL (cfs/limits.py). Until then, half never
+        continues.
         """
         self._on_input(now)
         configured = configured and not self.settings.local_mode

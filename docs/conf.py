@@ -20,7 +20,7 @@ html_title = "clusterd"
 root_doc = START
 extensions = ["myst_parser"]
 source_suffix = {".md": "markdown"}
-include_patterns = ["*.md", "docs/*.md"]
+include_patterns = ["*.md", "docs/**.md"]
 exclude_patterns = [entry.name for entry in ROOT.iterdir() if entry.is_dir() and entry.name != "docs"]
 myst_heading_anchors = 4
 highlight_language = "none"

@@ -48,13 +48,13 @@ build() { # build RELEASE
     tar -xf "$base" -C "$work"
     source=$work/build/clusterd
     mkdir -p "$source/.native" "$source/build/python" "$cache/debian-$1"/native "$cache/debian-$1"/python
-    cp -r guests clusterd cfs quorum transport systemd native requirements README.md docs/releases.md pyproject.toml setup.py "$source"
+    cp -r guests clusterd cfs quorum transport systemd native requirements README.md docs/reference/release-notes.md pyproject.toml setup.py "$source"
     mv "$source/native/debian" "$source/debian"
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)~deb$1
     cat >"$source/debian/changelog" <<CHANGELOG
 clusterd ($version) unstable; urgency=medium
 
-  * See releases.md in this directory.
+  * See release-notes.md in this directory.
 
  -- $(sed -n 's/^Maintainer: //p' native/debian/control)  $(date -R)
 CHANGELOG

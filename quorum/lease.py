@@ -1,4 +1,6 @@
-"""Limits how long a "quorate" verdict stays valid without new answers from other members (docs/promises.md, Q4).
+"""Limits how long a "quorate" verdict stays valid without new answers from other members.
+
+See docs/reference/guarantees.md, Q4.
 
 A beat means that a peer has answered, in the current ring, a message that this node sent at `sent_at`. Such a peer
 installs no ring without this node before sent_at + t_excl. The lease therefore ends at t0 + 0.8 * t_excl, where t0 is

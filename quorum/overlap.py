@@ -1,9 +1,10 @@
 """Checks that every majority under one configuration shares a node with every majority under the next.
 
 A change becomes active once the last member agrees. A node that is cut off just before this point keeps running the old
-configuration, as do absent nodes. The others run the new one. At most one of these parts is quorate (docs/promises.md,
-Q1) if every majority under the old configuration shares a node with every majority under the new one. That always holds
-if one node gains or loses one vote. It does not hold if two of five nodes are removed: {1,2} is a majority of the new
+configuration, as do absent nodes. The others run the new one. At most one of these parts is quorate
+(docs/reference/guarantees.md, Q1) if every majority under the old configuration shares a node with every majority under
+the new one. That always holds if one node gains or loses one vote. It does not hold if two of five nodes are removed:
+{1,2} is a majority of the new
 {1,2,3}, and {3,4,5} is a majority of the old five.
 
 The quorum device counts as a voter, because its arbiter votes for one part at a time. A device at another address is
@@ -13,7 +14,7 @@ has none. The exception is the last node with votes, which may remove the others
 configuration, and the arbiter knows that this node has the newest writes.
 
 Only configured votes are compared. Runtime changes by an operator, last_man_standing, a clean leave or a tie
-breaker give no such guarantee anyway, nor do expected votes below the sum of all votes (docs/quorum.md).
+breaker give no such guarantee anyway, nor do expected votes below the sum of all votes (docs/reference/quorum.md).
 """
 
 from __future__ import annotations

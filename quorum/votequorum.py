@@ -2,8 +2,8 @@
 
 quorum/electorate.py counts the votes on each event, as votequorum does. A verdict is reported when the barrier has
 passed (`sync_activate`) and whenever it changes after that. A quorate verdict is valid only while its lease lasts
-(docs/promises.md, Q4). The lease expires if members stop answering, and a new one starts when they answer again.
-Between `on_configuration` and `sync_activate`, the old verdict stays valid for the rest of its lease.
+(docs/reference/guarantees.md, Q4). The lease expires if members stop answering, and a new one starts when they answer
+again. Between `on_configuration` and `sync_activate`, the old verdict stays valid for the rest of its lease.
 
 Invariants between calls:
 - If the last Verdict event is quorate, the votes sufficed when it was reported, and at each timeout since then.

@@ -5,7 +5,7 @@
 # PREFIX:  default /usr/local; clusterd is installed to PREFIX/lib/clusterd.
 # DESTDIR: collect the files for a package.
 # WHEEL:   install a wheel of `make wheel` instead of these sources.
-# COMPAT:  if not empty, also provide the sockets of corosync and pmxcfs (docs/compat.md).
+# COMPAT:  if not empty, also provide the sockets of corosync and pmxcfs (docs/reference/corosync-programs.md).
 # CC:      the C compiler, default cc. If it or Python's headers are missing, nothing is compiled.
 # PYTHON:  a Python that every user can run; default /usr/bin/python3.
 set -eu

@@ -14,7 +14,7 @@ from clusterd.cli.parse import UsageProblem, parse
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("transport", "quorum", "cfs", "clusterd", "guests")
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 OUTSIDE_LINK = re.compile(r"^[a-z]+:")
 
 

@@ -1,7 +1,7 @@
 """Adds checksums to small state files and verifies them.
 
 A state file consists of its content, followed by the first 8 bytes of the content's SHA-256 hash.
-`docs/store-format.md` lists the files.
+`docs/internals/store-format.md` lists the files.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Defines the transport's typed settings, which clusterd.config reads from corosync.conf.
 
-All durations are in seconds. docs/timing.md compares the defaults with corosync's.
+All durations are in seconds. docs/reference/timing.md compares the defaults with corosync's.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Every member of a new regular configuration multicasts one SYNC message with the
 are delivered in the same order everywhere, so all members receive the last SYNC message at the same point and activate
 their services there. Messages on other channels that are ordered before this point are held back until then, except
 those for early services (service.py). The quorum verdict therefore precedes the other messages of its configuration
-(docs/promises.md, Q3).
+(docs/reference/guarantees.md, Q3).
 
 A service may first need external input, for example from a quorum device. This node sends its SYNC message only when
 every service is `sync_ready`. If another configuration is installed in the meantime, abort() returns the held messages.

@@ -1,7 +1,7 @@
 """Defines the data that nodes and their arbiter exchange about the cluster's stores.
 
-The store and the quorum device share these values, and neither may import the other. docs/protocol-arbiter.md specifies
-their encoding.
+The store and the quorum device share these values, and neither may import the other. docs/internals/arbiter-protocol.md
+specifies their encoding.
 """
 
 from __future__ import annotations

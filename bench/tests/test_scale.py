@@ -111,7 +111,7 @@ def test_a_seed_determines_the_run() -> None:
     assert found == run(setup)
     assert found.last != run(Setup(3, PRICES, seed=2, idle=0.1, load=0.2, flood=0.0)).last
     assert len(found.last) == 20
-    assert 0.5 < found.killed < 1.0  # seconds; at least the token timeout minus a hold, see docs/timing.md
+    assert 0.5 < found.killed < 1.0  # seconds; at least the token timeout minus a hold, see docs/reference/timing.md
 
 
 @pytest.mark.full

@@ -3,7 +3,7 @@
 The database may lag behind the log. Each checkpoint advances it to a later log position in a single transaction.
 Checksums protect all rows and are verified on read: SHA-256 for each entry, the tree's digest for all entries together,
 and CRC-32 for everything else. SQLite's own integrity_check covers the index. A flipped bit is therefore detected at
-startup (docs/promises.md, S6).
+startup (docs/reference/guarantees.md, S6).
 
     tree       one row per file or directory; inode = the revision that created it
     outcomes   one row per checkpoint, with the packed outcomes that it added

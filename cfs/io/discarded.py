@@ -1,4 +1,6 @@
-"""Manages quarantined data: dropped log tails, and replaced or damaged stores (docs/promises.md, S5 and S6).
+"""Manages quarantined data: dropped log tails, and replaced or damaged stores.
+
+See docs/reference/guarantees.md, S5 and S6.
 
     discarded/<id>/description.json     what was quarantined, when and why
     discarded/<id>/<first index>.log    the records of a dropped tail, as a log segment, or

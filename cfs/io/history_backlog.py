@@ -3,8 +3,8 @@
 Recording a version updates two indexes and writes several pages twice. Appending it to a file costs a fraction of that.
 While many files are written, their changes therefore wait here, so that the history does not slow the writers down.
 
-A directory contains one file for each `add`, named by its first revision. docs/store-format.md has the format. The
-files are not synced. One that is lost or damaged leaves a gap in the history.
+A directory contains one file for each `add`, named by its first revision. docs/internals/store-format.md has the
+format. The files are not synced. One that is lost or damaged leaves a gap in the history.
 """
 
 from __future__ import annotations

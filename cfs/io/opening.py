@@ -1,4 +1,4 @@
-"""Opens a store, and checks whether its contents can be trusted (docs/promises.md, S6)."""
+"""Opens a store, and checks whether its contents can be trusted (docs/reference/guarantees.md, S6)."""
 
 from __future__ import annotations
 

@@ -127,7 +127,7 @@ DiskRequest = AppendLog | MarkCommit | TruncateTail | ReplaceStore | Checkpoint 
 class StoreHealth(StrEnum):
     """The condition of the store at startup.
 
-    Only a store that is OK counts toward a data majority or can lead (docs/promises.md, S6).
+    Only a store that is OK counts toward a data majority or can lead (docs/reference/guarantees.md, S6).
     """
 
     OK = "ok"

@@ -48,7 +48,7 @@ class EpochSpan(NamedTuple):
 class LogRank(NamedTuple):
     """A log's rank in a leader election.
 
-    Fields are compared in order; the log with the highest rank leads (docs/protocol-store.md, "Leader").
+    Fields are compared in order; the log with the highest rank leads (docs/internals/store-protocol.md, "Leader").
 
     era:      raised only by a recovery that an operator confirmed.
     majority: the last epoch opened by a data majority, and the last index in it.

@@ -1,8 +1,8 @@
 """Encodes and decodes the messages of channel 6 (STATUS).
 
-They carry values, metrics, log entries, and digests of each member's data. docs/protocol.md lists the fields. A message
-with an unsupported version or of an unknown kind may come from a newer node. Such messages are counted and ignored,
-like malformed ones.
+They carry values, metrics, log entries, and digests of each member's data. docs/internals/wire-protocol.md lists the
+fields. A message with an unsupported version or of an unknown kind may come from a newer node. Such messages are
+counted and ignored, like malformed ones.
 """
 
 from __future__ import annotations

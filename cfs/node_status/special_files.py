@@ -40,7 +40,7 @@ class ClusterInfo:
 class MemberInfo:
     """A configured node as shown in `.members`.
 
-    online: True if the node participates in the cluster; docs/client.md has the exact rule.
+    online: True if the node participates in the cluster; docs/reference/python-client.md has the exact rule.
     ip:     None if no address is known.
     """
 

@@ -3,7 +3,8 @@
 A member whose log differs from the leader's sends NEED. The source is the leader or, if the leader has fallen behind,
 the ready member with the lowest id. The source answers one member at a time, with START and a stream of CHUNKs. The
 receiver keeps the records logged after START, and appends them after the last CHUNK. Long-running work (searching or
-building a tree, appending many records) is done incrementally (cfs/turns.py). See docs/protocol-store.md, "Transfer".
+building a tree, appending many records) is done incrementally (cfs/turns.py). See docs/internals/store-protocol.md,
+"Transfer".
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Compares the trees of all members periodically, not only on membership changes (docs/promises.md, S4).
+"""Compares the trees of all members periodically, not only on membership changes (docs/reference/guarantees.md, S4).
 
 When COMPARE is delivered, the logs of all whole members (see CatchUp) end at the same index. Each of these members
 sends the digest of its tree at exactly that index. Once all digests have arrived, the most common one counts as
 correct. In a tie, the digest from the node with the lowest id wins. All members reach the same result. A member with a
-different tree replaces it. See docs/protocol-store.md, "Comparing trees".
+different tree replaces it. See docs/internals/store-protocol.md, "Comparing trees".
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Chooses the log that leads after a configuration change, and the kind of primary that may open.
 
-docs/protocol-store.md specifies the rules and explains why they are safe. The choice is a pure function of all members'
-reports. All members receive the reports at the same position in the total order, so they all make the same choice.
+docs/internals/store-protocol.md specifies the rules and explains why they are safe. The choice is a pure function of
+all members' reports. All members receive the reports at the same position in the total order, so they all make the same
+choice.
 
 A node in local mode (`clusterd --local`) writes alone. If the other nodes have written anything in the meantime, even
 in a narrow primary, their writes must win. If they have written nothing, the local writes must be adopted. Two rules
@@ -77,7 +78,7 @@ def votes_of(nodes: Iterable[NodeId], data_set: DataSet) -> int:
 
 
 def total_votes(data_set: DataSet) -> int:
-    """Return the sum of all votes in a voter set (D in docs/protocol-store.md)."""
+    """Return the sum of all votes in a voter set (D in docs/internals/store-protocol.md)."""
     return sum(data_set.votes.values())
 
 
@@ -280,7 +281,9 @@ def _describe_primary(
     committed, contradicts = _known_commit_index(good, leader)
     if contradicts is not None:
         text = f"nodes {leader} and {contradicts} hold conflicting writes, both committed by a data majority"
-        return LeaderChoice(reason=text + ": an operator must choose (docs/operations.md)", alarm=True)
+        return LeaderChoice(
+            reason=text + ": an operator must choose (docs/failures/when-something-fails.md)", alarm=True
+        )
     others = set(lead.nodes) - good.keys()
     if began_in_local_mode(lead) and any(node not in reports or reports[node].health is Health.LOST for node in others):
         text = (

@@ -4,14 +4,14 @@ This is necessary if the majority is lost for good, or if two histories disagree
 appends two records to its own log: a *forced* epoch with the next era, and a voter set that contains only this node.
 The operator's decision commits both records. The usual rules do the rest: the higher era leads, members with other
 writes quarantine them, and the other members join the voter set as soon as their disks have the state. See
-docs/protocol-store.md, "Recovery".
+docs/internals/store-protocol.md, "Recovery".
 
 The epoch is named after the ring number before the current one. Therefore, it sorts after every epoch in which this
 node took part, and before every future epoch. An interrupted recovery has taken effect either completely or not at all.
 Repeating a recovery only raises the era again.
 
-A store that does not count (docs/promises.md, S6) can be recovered too. Its files may be damaged, so its readable parts
-and the two records become a new store, which replaces the old one in one atomic step.
+A store that does not count (docs/reference/guarantees.md, S6) can be recovered too. Its files may be damaged, so its
+readable parts and the two records become a new store, which replaces the old one in one atomic step.
 
 A host that has left its cluster does the same at its first standalone start, because no other node is configured to
 hold its tree. However, the host keeps its era, because no operator has decided that its tree should replace the
@@ -334,7 +334,7 @@ class ManualRecovery:
         if recorded > known + MAX_UNFINISHED:
             raise Refused(
                 f"the arbiter's record of this cluster cannot be right: era {recorded}, but the store has era {known}. "
-                "Delete the record on the arbiter's host, and restart the arbiter (docs/arbiter.md)"
+                "Delete the record on the arbiter's host, and restart the arbiter (docs/how-to/set-up-an-arbiter.md)"
             )
         return max(known, recorded) + 1
 

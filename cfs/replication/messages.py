@@ -2,8 +2,8 @@
 
 Encoding, big-endian: u8 version = 1, u8 type, 16-byte ring id, then the body. The ring id is that of the regular
 configuration in which the message was sent. A message delivered in another configuration is void.
-docs/protocol-store.md specifies the messages. Decoders raise only WireError, and check sizes before they allocate
-memory.
+docs/internals/store-protocol.md specifies the messages. Decoders raise only WireError, and check sizes before they
+allocate memory.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Tracks this node's own writes and linearizable reads until they are answered.
 
-Each accepted write and read gets exactly one answer, no later than its deadline (docs/promises.md, S2 and S3). When a
-primary opens after a configuration change, pending writes are sent again under the same id. A write that is logged
-twice is applied only once (cfs/tree/state.py).
+Each accepted write and read gets exactly one answer, no later than its deadline (docs/reference/guarantees.md, S2 and
+S3). When a primary opens after a configuration change, pending writes are sent again under the same id. A write that is
+logged twice is applied only once (cfs/tree/state.py).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Tracks how a configuration opens a primary, and the primary's commit index. All members share this state.
 
 Everything except the claims changes only with totally ordered messages, so it is the same on all members at the same
-position in the order. docs/protocol-store.md specifies the rules.
+position in the order. docs/internals/store-protocol.md specifies the rules.
     ready     the members that have sent READY, and no LOST since
     opened    True from the delivery of the READY that completes the required set until the configuration ends
 """

@@ -1,7 +1,7 @@
 """Reports the state of this node's copy of the store: sends READY and LOST messages, and a claim in the token.
 
 Each leader election creates a new Readiness. READY is sent once this node is quorate, has caught up with the leader,
-and has the leader's log on disk. LOST revokes it. See docs/protocol-store.md, "The life of a configuration".
+and has the leader's log on disk. LOST revokes it. See docs/internals/store-protocol.md, "The life of a configuration".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Nothing here outlives the configuration. Each configuration gets a new RingSession, and each leader election creates a
 new CatchUp and Readiness. Everything permanent belongs to the replica and is passed in as ReplicaContext. See
-docs/protocol-store.md, "The life of a configuration".
+docs/internals/store-protocol.md, "The life of a configuration".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Every member reads every report, and a full report has three lists with an entry for each node. So in a large ring, only
 the lowest member sends a full report. The others wait for the barrier, at which each member shows its majority mark.
 Then they omit the marks that prove no rollback, and the lists that are equal to those of the first report. The leader
-election has the same result as with full reports (docs/protocol-store.md, "Short reports").
+election has the same result as with full reports (docs/internals/store-protocol.md, "Short reports").
 """
 
 from __future__ import annotations

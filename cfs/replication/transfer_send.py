@@ -8,7 +8,7 @@ after START is delivered.
 
 At most MAX_OUTSTANDING bytes are in flight at a time, so a transfer never saturates the ring. The number of entries in
 flight and per turn is also limited, because all members must process them quickly.
-cfs/replication/transfer_receive.py implements the receiving side. See docs/protocol-store.md, "Transfer".
+cfs/replication/transfer_receive.py implements the receiving side. See docs/internals/store-protocol.md, "Transfer".
 
 An item consists of a u32 length, a u8 kind and a body:
 

@@ -1,7 +1,7 @@
 """Connects the store with a quorum device.
 
 A quorum device connects this node to an arbiter outside the cluster. Where one is configured, half of the data may only
-continue with the arbiter's vote (docs/protocol-store.md, "Half of the data").
+continue with the arbiter's vote (docs/internals/store-protocol.md, "Half of the data").
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Derives permissions from the path alone, as pmxcfs does. No permissions are stored.
 
-This is the one rule of the local socket, the web service, the mount and `pve2` (docs/security.md). Paths must be
+This is the one rule of the local socket, the web service, the mount and `pve2` (docs/reference/security.md). Paths must
+be
 normalized first (cfs/tree/paths.py). There are four kinds of files:
 
 private:  `priv`, `nodes/NAME/priv` and everything below them. Only ADMIN has access.

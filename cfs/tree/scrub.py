@@ -2,7 +2,7 @@
 
 Each entry's digest was computed when the entry was created, and the tree's digest depends only on these values
 (cfs/tree/digest.py). Comparing the members' tree digests therefore detects trees that have diverged, but not a bit that
-has since flipped in memory (docs/promises.md, S4 and S6).
+has since flipped in memory (docs/reference/guarantees.md, S4 and S6).
 """
 
 from __future__ import annotations

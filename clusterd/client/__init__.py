@@ -1,4 +1,6 @@
-"""Provides clusterd's Python clients: the blocking `Client`, and `AsyncClient` for asyncio. See docs/client.md.
+"""Provides clusterd's Python clients: the blocking `Client`, and `AsyncClient` for asyncio.
+
+See docs/reference/python-client.md.
 
 The clients need no daemon code, and depend only on msgpack and the standard library.
 """

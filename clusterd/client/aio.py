@@ -461,7 +461,9 @@ class AsyncClient(AsyncCalls):
     async def write_log(
         self, text: str, *, tag: str = "note", user: str = "root", priority: int = 6, timeout: float = WRITE_TIMEOUT
     ) -> responses.LogWritten:
-        """Add a note to the cluster log. Only root and the daemon's user can choose `user` (docs/security.md).
+        """Add a note to the cluster log. Only root and the daemon's user can choose `user`.
+
+        See docs/reference/security.md.
 
         priority: 0 (emergency) to 7 (debug).
         """

@@ -2,7 +2,7 @@
 
 The rules follow corosync.conf(5) and corosync's behavior, with some intentional differences. `two_node` needs exactly
 two nodes, encryption cannot be disabled, and switches accept only yes, no and their synonyms. clusterd has its own
-timing defaults (docs/timing.md).
+timing defaults (docs/reference/timing.md).
 
 Unknown names only cause warnings, so that the daemon starts with a file from corosync or a newer version. They are
 errors in a change to a running cluster, and wherever they could be misspelled nodes, unless the cluster already runs
@@ -56,7 +56,7 @@ class ClusterConfig:
     """A checked configuration, from the perspective of one node.
 
     text:       the file, byte for byte.
-    gids:       groups whose members may change the cluster (docs/promises.md, X3).
+    gids:       groups whose members may change the cluster (docs/reference/guarantees.md, X3).
     flat:       all keys by path, with nodes by id and interfaces by link, for comparisons.
     detection:  maximum number of seconds from a node's death to the new membership.
     realtime:   True if the daemon requests SCHED_RR.

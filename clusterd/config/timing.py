@@ -1,7 +1,8 @@
 """Converts the times and counts in corosync.conf to the transport's settings.
 
-docs/timing.md compares the defaults with corosync's and explains them. Configured values must follow corosync's rules,
-and are used as written, except that `hold` and the MTU are limited. The error messages are corosync's.
+docs/reference/timing.md compares the defaults with corosync's and explains them. Configured values must follow
+corosync's rules, and are used as written, except that `hold` and the MTU are limited. The error messages are
+corosync's.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def totem_config(
             )
         )
     warnings.extend(
-        Problem(section.line_of(name), f"{name} has no effect here (docs/timing.md)")
+        Problem(section.line_of(name), f"{name} has no effect here (docs/reference/timing.md)")
         for name in _WITHOUT_EFFECT
         if getattr(totem, name) is not None
     )
@@ -147,7 +148,9 @@ def detection_time(totem: TotemConfig) -> float:
 
 
 def harmless_pause(totem: TotemConfig, rotation: float) -> float:
-    """Return how many seconds a process can pause without its node losing its membership (docs/promises.md, L3).
+    """Return how many seconds a process can pause without its node losing its membership.
+
+    See docs/reference/guarantees.md, L3.
 
     rotation: seconds for one rotation of the token.
     """

@@ -49,7 +49,10 @@ EXIT_STATUS: Final[dict[str, int]] = {
 """Every error code, with the exit status of a command that fails with it."""
 
 OTHER_PROBLEM = "other"
-"""The code of a problem that an earlier version has reported without one. docs/problems.md lists all codes."""
+"""The code of a problem that an earlier version has reported without one.
+
+See docs/reference/problem-codes.md lists all codes.
+"""
 
 USUAL_HINTS = {
     "no_quorum": "nothing was changed; run `clusterctl status` to see why",

@@ -21,7 +21,8 @@ owner: root and the daemon's user.
 web:   the same users as `owner`, and the web service, which forwards requests from the network.
 lab:   the same users as `owner`, if the daemon runs with --lab.
 
-Administrators of the web interface have the rights of the daemon's user. Each operation has a row in docs/security.md.
+Administrators of the web interface have the rights of the daemon's user. Each operation has a row in
+docs/reference/security.md.
 """
 
 

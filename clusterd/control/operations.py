@@ -1,7 +1,7 @@
 """Declares all operations of the local socket: their names, permissions, requests and responses.
 
-The daemon's handlers are in server/handlers/operations.py. docs/protocol.md lists the operations for authors of other
-clients.
+The daemon's handlers are in server/handlers/operations.py. docs/internals/wire-protocol.md lists the operations for
+authors of other clients.
 """
 
 from __future__ import annotations

@@ -683,8 +683,8 @@ class Daemon:
 
         In either case, the process's state is stale. Its next packet counter values have already been used, the ring
         has changed, and its claims about the disk may be wrong. Its verdict has expired, although not according to the
-        restored clock (docs/promises.md, Q4). A new process relies only on the data on its disk, which the other nodes
-        check.
+        restored clock (docs/reference/guarantees.md, Q4). A new process relies only on the data on its disk, which the
+        other nodes check.
 
         sure: False if the kernel may merely have lost a notification. In that case, new session keys are enough,
               because reused packet counters are the greatest danger.

@@ -3,7 +3,7 @@
 Some problems are visible only to one node, such as a failed link or a full disk. Every node publishes its own as a
 NodeReport in the status value KEY. All other problems follow from state that every node has.
 
-To add a problem, call `error` or `warning` with a new `code="..."`, and add its row to docs/problems.md.
+To add a problem, call `error` or `warning` with a new `code="..."`, and add its row to docs/reference/problem-codes.md.
 """
 
 from __future__ import annotations

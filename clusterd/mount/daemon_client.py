@@ -1,8 +1,9 @@
 """Connects the mount to the daemon: receives the tree, and retries changes until their outcome is known.
 
 A change with an unknown outcome (the daemon exited, or the membership changed) is retried with the same id, so that it
-takes effect at most once (docs/promises.md, S3). Only the outcome that the store has for this id ends the doubt, not
-the refusal of a retry. After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call hangs indefinitely.
+takes effect at most once (docs/reference/guarantees.md, S3). Only the outcome that the store has for this id ends the
+doubt, not the refusal of a retry. After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call hangs
+indefinitely.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 A *draft* is such a file (temporary_names.py). The mirror shows it like any other file, and changes to it are applied
 here instead of in the store. Its rename becomes one transaction, which creates the file and renames it. A draft that is
-synced, grows large or is not renamed soon is *saved*: it becomes an ordinary file of the store. docs/mount.md,
+synced, grows large or is not renamed soon is *saved*: it becomes an ordinary file of the store.
+docs/reference/mounted-tree.md,
 "Temporary files", has the guarantees. Invariants between calls:
     a draft never replaces an entry of the store that has its name; it hides that entry on this node
     a draft does not change while the store is working on it

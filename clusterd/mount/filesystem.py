@@ -2,8 +2,8 @@
 
 Reads are answered immediately from the mirror (mirror.py). A change is answered once the daemon has made it durable and
 the mirror shows it; new temporary files are the exception (drafts.py). While the daemon is unreachable or its store is
-read-only, all changes and attempts to open a file for writing fail with EROFS. docs/mount.md lists the calls and their
-error numbers.
+read-only, all changes and attempts to open a file for writing fail with EROFS. docs/reference/mounted-tree.md lists the
+calls and their error numbers.
 
 The kernel caches attributes and contents until it is notified of a change, and names for a second (NAME_VALID in
 context.py). It does not cache missing names.

@@ -2,7 +2,7 @@
 
 Reads use the kernel's page cache and the content at the time of opening, even if the file is replaced or removed later.
 Writes bypass the page cache and are collected in a buffer (write_buffers.py), which close and fsync commit. Both calls
-return once enough nodes have the operation on disk (docs/promises.md, S1) and this mount shows it.
+return once enough nodes have the operation on disk (docs/reference/guarantees.md, S1) and this mount shows it.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 Such a file may stay on this node for a moment (drafts.py), so the cluster does not decide its O_EXCL. That is harmless
 only if the program has chosen the name to be unique. The usual names of locks, such as `NAME.lock`, `NAME.new` or
-`NAME.tmp`, are never temporary, but a fixed name such as `.job.onHold` can look random (docs/mount.md, "Temporary
-files"). A temporary file that is not recognized is only slower.
+`NAME.tmp`, are never temporary, but a fixed name such as `.job.onHold` can look random (docs/reference/mounted-tree.md,
+"Temporary files"). A temporary file that is not recognized is only slower.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Shares what each member knows about the arbiter, so that all members predict the same (tolerance.py).
 
-Each member publishes its view as the status value KEY. docs/protocol.md specifies the encoding.
+Each member publishes its view as the status value KEY. docs/internals/wire-protocol.md specifies the encoding.
 """
 
 from __future__ import annotations

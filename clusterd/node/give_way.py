@@ -3,7 +3,7 @@
 Of two members, both must store each write. So a node that is up, but cannot write, stops the other one, although its
 death would not. It therefore *gives way*: it renounces its quorum and the arbiter's vote, and stays in a ring of its
 own. To the others that is a failure like any other, so no rule of quorum, arbiter or store has an exception for it.
-Nothing has to be written for it. docs/protocol-store.md, "Giving way", has the rules.
+Nothing has to be written for it. docs/internals/store-protocol.md, "Giving way", has the rules.
 
 Giving way costs this node its locks and protected guests. So it does so only if the others would then write, and it
 returns early if they do not, or if it no longer holds them up. It asks them with a `Notice` outside the ring.

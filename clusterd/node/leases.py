@@ -6,9 +6,9 @@ sessions of nodes that have left the membership: the first member immediately, t
 that cannot write to its disk cannot see which leases it holds, so it releases both its ended and waiting sessions.
 
 Two processes never hold the same lease at the same time. When a node loses quorum, it revokes its leases before the
-other nodes continue without it (docs/promises.md, Q4). A session is never reused afterwards, so an old log entry cannot
-grant a lease. Fencing tokens cover the remaining cases: options that allow two quorate partitions (docs/quorum.md), and
-holders that notice the loss too late.
+other nodes continue without it (docs/reference/guarantees.md, Q4). A session is never reused afterwards, so an old log
+entry cannot grant a lease. Fencing tokens cover the remaining cases: options that allow two quorate partitions
+(docs/reference/quorum.md), and holders that notice the loss too late.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Owns the parts of one node, and passes messages and events between them. node.py adds the inputs and outputs.
 
-Three rules are enforced here (docs/promises.md):
+Three rules are enforced here (docs/reference/guarantees.md):
 - The quorum verdict's lease is checked before any input (Q4).
 - A verdict is reported after the membership change it belongs to and before any message on the new ring (Q3).
   Therefore, messages wait for the synchronization barrier, except those for services marked `early`.

@@ -2,7 +2,7 @@
 
 Three sets of rules decide after a failure: those of the votes (quorum/what_if.py), the arbiter
 (quorum/device/witness.py) and the store (cfs/replication/forecast.py). A failure is tolerated only if all of them let
-the remaining members write. What depends on an unknown fact is not promised. See docs/promises.md, T1.
+the remaining members write. What depends on an unknown fact is not promised. See docs/reference/guarantees.md, T1.
 """
 
 from __future__ import annotations

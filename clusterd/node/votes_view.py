@@ -1,7 +1,8 @@
 """Shares a member's expected votes and threshold, so that all members predict the same (tolerance.py).
 
 They depend on a node's history, for example on when it started, so members of one ring can differ. A member publishes
-them as the status value KEY unless they are the configured ones. docs/protocol.md specifies the encoding.
+them as the status value KEY unless they are the configured ones. docs/internals/wire-protocol.md specifies the
+encoding.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ QUORATE = 0.5
 sooner."""
 PATIENCE = 0.75
 """Seconds that a node must have been outside the ring before nodes without quorum make offers to it. This is short
-enough for a quorum verdict within 2 s (docs/promises.md, L1)."""
+enough for a quorum verdict within 2 s (docs/reference/guarantees.md, L1)."""
 PIECE = 1000
 """Bytes of text per message. A message with this much text fits the smallest path MTU."""
 FIRST_BYTE = 1

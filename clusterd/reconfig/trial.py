@@ -18,8 +18,8 @@ The new text may prevent the nodes from reaching each other. Therefore, after th
 alternates between the links of the previous text and those of the new one until it has quorum (`SwitchLinks`). This
 changes only its addresses. The intervals are measured from the deadline, so all nodes switch at the same time.
 
-The messages WORD and TRIAL (docs/protocol.md) use the configuration channel. This is a core as described in
-transport/core.py.
+The messages WORD and TRIAL (docs/internals/wire-protocol.md) use the configuration channel. This is a core as described
+in transport/core.py.
 """
 
 from __future__ import annotations

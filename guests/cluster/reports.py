@@ -42,7 +42,7 @@ class Trouble(NamedTuple):
     """Something that needs attention.
 
     severity: error or warning.
-    code:     see docs/problems.md.
+    code:     see docs/reference/problem-codes.md.
     since:    Unix time at which it began, and
     guest:    the guest that has it; the service fills in both (guests/service/host.py).
     """

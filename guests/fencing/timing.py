@@ -9,8 +9,8 @@ Let T be the last moment at which the owner knew that it was part of a majority,
     T + P + 23   the hardware watchdog has reset a host whose systemd or kernel hangs
     T + P + 25   the earliest restart elsewhere
 
-A majority forms without a node only after that node's verdict has ended (docs/quorum.md, "A verdict is a lease"). So
-the other nodes count from the moment at which they have a majority without the owner.
+A majority forms without a node only after that node's verdict has ended (docs/reference/quorum.md, "A verdict is a
+lease"). So the other nodes count from the moment at which they have a majority without the owner.
 
 Times are seconds on CLOCK_BOOTTIME, which includes suspend.
 """

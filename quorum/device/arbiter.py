@@ -1,4 +1,4 @@
-"""The arbiter: casts the votes of the quorum devices of any number of clusters (docs/protocol-arbiter.md).
+"""The arbiter: casts the votes of the quorum devices of any number of clusters (docs/internals/arbiter-protocol.md).
 
 It is a core like all others (transport/core.py). Its process passes in bytes, certificates and the time, and processes
 all events after each call. Nothing that a client sends makes it raise, and each client costs bounded memory and time.

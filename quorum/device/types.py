@@ -1,4 +1,4 @@
-"""Defines the values that nodes and arbiters exchange. docs/protocol-arbiter.md specifies their encoding."""
+"""Defines the values that nodes and arbiters exchange. docs/internals/arbiter-protocol.md specifies their encoding."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Encodes the messages between nodes and arbiters: the protocol of corosync-qnetd, and the witness extension.
 
-A message consists of type-length-value fields in any order (docs/protocol-arbiter.md). Receivers skip unknown fields,
-so real corosync peers ignore the extension, whose numbers begin at 0x7701.
+A message consists of type-length-value fields in any order (docs/internals/arbiter-protocol.md). Receivers skip unknown
+fields, so real corosync peers ignore the extension, whose numbers begin at 0x7701.
 """
 
 from __future__ import annotations

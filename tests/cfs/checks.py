@@ -20,7 +20,7 @@ class Broken(AssertionError):  # noqa: N818
 
 
 class Checks:
-    """The checks of one run (docs/promises.md).
+    """The checks of one run (docs/reference/guarantees.md).
 
     strict: there are no narrow epochs, so a committed record must stay.
     count:  called for each event, for the statistics of the run.

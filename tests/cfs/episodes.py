@@ -136,7 +136,7 @@ class Episodes:
 
         If the marker is also old, only the other members can detect the replacement, and only if they have seen a later
         claim of this member. The episode ensures that they have, because otherwise no promise applies
-        (docs/protocol-store.md).
+        (docs/internals/store-protocol.md).
         """
         cluster, random = self.cluster, self.random
         node = some[0]

@@ -254,7 +254,7 @@ class Swarm:
         """Return True if a node does not know yet that its disk was rolled back.
 
         If all members that know this were absent, the node would count, and a primary could open without some
-        acknowledged writes. No promise covers that case (docs/protocol-store.md).
+        acknowledged writes. No promise covers that case (docs/internals/store-protocol.md).
         """
         replica = self.cluster.nodes[harmed].replica
         return self.rolled_back and (replica is None or replica.status().state != "damaged")

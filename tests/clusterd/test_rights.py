@@ -1,4 +1,4 @@
-"""Walks the tables of docs/security.md: each role tries each operation of each door.
+"""Walks the tables of docs/reference/security.md: each role tries each operation of each door.
 
 A new operation needs a row there, and arguments in REQUESTS. tests/mounted/test_rights.py uses a real mount.
 """

@@ -19,13 +19,16 @@ MOST_FILES, MOST_BYTES, IN_ALL = 60, 4096, 500_000
 @settings(max_examples=15, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.binary(max_size=200))
 def test_no_input_makes_a_target_raise(name: str, data: bytes) -> None:
-    """No message from a peer or client, and no damaged file, makes a core raise an exception (docs/promises.md, X1)."""
+    """No message from a peer or client, and no damaged file, makes a core raise an exception.
+
+    See docs/reference/guarantees.md, X1.
+    """
     TARGETS[name](data)
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_no_input_of_the_corpus_makes_a_target_raise(name: str) -> None:
-    """No input that fuzzing found useful makes a target raise; docs/bugs.md describes the earlier failures."""
+    """No input that fuzzing found useful makes a target raise."""
     files = sorted((CORPUS / name).iterdir())
     assert files
     for file in files:

@@ -1,11 +1,11 @@
-"""Reads the tables of rights in docs/security.md, so that tests compare the product with what users read."""
+"""Reads the tables of rights in docs/reference/security.md, so that tests compare the product with what users read."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-_PAGE = Path(__file__).parents[2] / "docs/security.md"
+_PAGE = Path(__file__).parents[2] / "docs/reference/security.md"
 PATHS = {"ordinary": "app/a", "reserved": "storage.cfg", "key": "nodes/n1/pve-ssl.key", "private": "priv/a"}
 """A file of each kind."""
 

@@ -1,4 +1,4 @@
-"""Walks the tables of docs/security.md on a real mount, where the kernel enforces the modes."""
+"""Walks the tables of docs/reference/security.md on a real mount, where the kernel enforces the modes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Temporary files on real mounts (docs/promises.md, M2). tests/clusterd/mount/test_drafts.py has the details."""
+"""Temporary files on real mounts (guarantee M2). tests/clusterd/mount/test_drafts.py has the details."""
 
 from __future__ import annotations
 

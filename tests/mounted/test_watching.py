@@ -1,4 +1,7 @@
-"""Notifications about changes: inotify for those made through this mount, `fs watch` for all (docs/mount.md)."""
+"""Notifications about changes: inotify for those made through this mount, `fs watch` for all.
+
+See docs/reference/mounted-tree.md.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Mutants of the arbiter: one for each rule by which it votes (docs/protocol-arbiter.md)."""
+"""Mutants of the arbiter: one for each rule by which it votes (docs/internals/arbiter-protocol.md)."""
 
 from __future__ import annotations
 

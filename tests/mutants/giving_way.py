@@ -1,4 +1,7 @@
-"""Mutants of the rules for a node whose disk fails (docs/protocol-store.md, "Failed disks" and "Giving way")."""
+"""Mutants of the rules for a node whose disk fails.
+
+See docs/internals/store-protocol.md, "Failed disks" and "Giving way".
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Mutants of the store's rules for half of the data with an arbiter (docs/protocol-store.md, "Half of the data")."""
+"""Mutants of the store's rules for half of the data with an arbiter.
+
+See docs/internals/store-protocol.md, "Half of the data".
+"""
 
 from __future__ import annotations
 

@@ -32,7 +32,8 @@ class Mutant:
     old:     text that occurs in it exactly once.
     new:     its replacement.
     also:    further (file, old, new) replacements that are needed with it.
-    breaks:  the promise whose checker must detect it (docs/promises.md; tests/transport/totem/evs.py for E1 to E15).
+    breaks:  the promise whose checker must detect it (docs/reference/guarantees.md;
+             tests/transport/totem/evs.py for E1 to E15).
              Several only if chance decides which one fails first.
     several: the reason for several promises.
     why:     the wrong behavior, in one sentence.

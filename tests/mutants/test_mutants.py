@@ -77,6 +77,6 @@ def test_module_names_are_derived_from_paths() -> None:
 
 
 def test_every_mutant_is_documented() -> None:
-    """docs/simulator.md contains the output of `python -m tests.mutants --list`."""
-    lines = (ROOT / "docs/simulator.md").read_text().splitlines()
+    """docs/internals/simulator.md contains the output of `python -m tests.mutants --list`."""
+    lines = (ROOT / "docs/internals/simulator.md").read_text().splitlines()
     assert [mutant.name for mutant in runs.mutants() if runs.row(mutant) not in lines] == []

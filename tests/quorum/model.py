@@ -3,8 +3,8 @@
 It shares nothing with quorum/ except the plain fields of the options; test_model.py checks that. It has no clock: the
 caller reports when a timer expires (`window`, `device_lost`).
 
-It includes the deliberate differences listed in docs/quorum.md: a tracked number applies only while this node is not
-quorate; a node that lost that number waits; allow_downscale; an added node that has not joined yet; members that
+It includes the deliberate differences listed in docs/reference/quorum.md: a tracked number applies only while this node
+is not quorate; a node that lost that number waits; allow_downscale; an added node that has not joined yet; members that
 compare the versions of their configurations; members without a vote under last_man_standing; a device's vote that
 counts for all members; a wait for all nodes that does not include the device; device votes only from the configuration.
 """
@@ -358,7 +358,7 @@ class ModelNode:
             return True
         return False
 
-    # -- configurations (docs/quorum.md) ---------------------------------------------------------------------
+    # -- configurations (docs/reference/quorum.md) ---------------------------------------------------------------------
 
     def configure(self, options: QuorumOptions, late: bool = False) -> tuple[int, int] | None:
         """Apply the runtime keys of a new configuration.

@@ -77,7 +77,7 @@ def test_may_fail_holds_for_any_nodes(chosen: QuorumOptions, absent: set[NodeId]
     ],
 )
 def test_how_many_may_fail(chosen: QuorumOptions, rings: list[tuple[NodeId, ...]], at_once: int, in_turn: int):
-    """The predictions match the tables of docs/quorum.md."""
+    """The predictions match the tables of docs/reference/quorum.md."""
     looked = outlook(world_after(chosen, *rings), rings[-1][0])
     assert (looked.tolerated_failures(), looked.tolerated_failures_in_turn()) == (at_once, in_turn)
 

@@ -21,7 +21,7 @@ STEPS = 12
 
 
 class Broken(Exception):  # noqa: N818 named after the result, not the error
-    """Raised when a promise is broken. promise: its name in docs/promises.md."""
+    """Raised when a promise is broken. promise: its name in docs/reference/guarantees.md."""
 
     def __init__(self, promise: str, text: str) -> None:
         super().__init__(f"{promise}: {text}")

@@ -4,7 +4,7 @@
 
 Without --seed or --plan, it first repeats everything that has ever failed (the plans in tests/sim/found and the seeds
 in seeds.txt), then runs N new seeds. A seed determines the whole run, which is printed before it starts; seed and
-commit reproduce it exactly. The exit code is 0 only if all promises held in every run. See docs/simulator.md.
+commit reproduce it exactly. The exit code is 0 only if all promises held in every run. See docs/internals/simulator.md.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def ids(text: str) -> frozenset[int]:
 def options() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m tests.sim",
-        description="Run whole clusters under faults in virtual time, and check every promise in docs/promises.md.",
+        description="Run whole clusters under faults in virtual time, and check docs/reference/guarantees.md.",
         epilog=(
             "A failure is printed with the command that reproduces it, and is reduced to a small plan if time allows."
         ),

@@ -28,7 +28,8 @@ TICK = {"replay": 0.01, "reflect": 0.01, "copy": 0.01, "forge": 0.01, "flood": 0
 BURST = 8  # packets of a flood at a time: 4,000 per second
 KEPT = 2000  # packets kept for replays, and as many handshakes
 OVERTAKES = 0.05  # share of the packets that a copy overtakes
-HEADERS = {  # by packet type: field offsets in the outer header and in a handshake, see docs/protocol-security.md
+# By packet type: field offsets in the outer header and in a handshake, see docs/internals/security-protocol.md.
+HEADERS = {
     1: (0, 1, 2, 4, 8, 16, 48, 80, 96),
     2: (0, 1, 2, 4, 8, 12, 44, 68),
     3: (0, 1, 2, 4, 8, 24),

@@ -21,7 +21,7 @@ from transport.ids import NO_RING, NodeId, RingId
 class Violation(Exception):  # noqa: N818 named after the result, not the error
     """A broken promise.
 
-    promise: its name in docs/promises.md.
+    promise: its name in docs/reference/guarantees.md.
     at:      time when it was detected.
     """
 

@@ -228,7 +228,7 @@ class SimulatedHost:
 
         A copy that is known to be old is refilled from the members present, which may have less data. A copy from the
         same epoch is recognized only by members that saw the newer state. Without them, clients see it as it is
-        (docs/promises.md, S6).
+        (docs/reference/guarantees.md, S6).
         """
         self.storage.restore(saved)
         self.socket.forget_samples()

@@ -33,7 +33,10 @@ from transport.events import Persist
 from transport.ids import LinkId, NodeId
 
 LEAST = 1.5
-"""Seconds between a snapshot and the restore. A shorter time may go undetected (docs/operations.md)."""
+"""Seconds between a snapshot and the restore. A shorter time may go undetected.
+
+See docs/failures/when-something-fails.md.
+"""
 LONGEST = 6.0
 """The maximum number of seconds for which the process runs."""
 SLIVER = 1e-6

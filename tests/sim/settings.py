@@ -49,7 +49,7 @@ class Settings:
 
     @property
     def votes_needed(self) -> int:
-        """The number of votes below which a component is never quorate (Q1), by the rules in docs/quorum.md.
+        """The number of votes below which a component is never quorate (Q1), by the rules in docs/reference/quorum.md.
 
         This is more than half of all votes, unless an option lowers it. It is 0 if a device may have enough votes for a
         node that has none.

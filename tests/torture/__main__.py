@@ -3,8 +3,8 @@
 It starts a cluster of its own and runs rounds. In each, clients write, compare and set, rename, remove, upload, read
 and watch through all nodes. Meanwhile nodes are killed, stopped and shut down, links are cut and degraded, disks are
 filled, cluster keys are rotated and configurations are reloaded. All nodes are queried for their verdict and state.
-After each round everything is repaired, and the simulator's checkers examine the history (docs/simulator.md, "Real
-processes").
+After each round everything is repaired, and the simulator's checkers examine the history (docs/internals/simulator.md,
+"Real processes").
 
 As root, each node has a network namespace, nft rules and a small disk of its own. For an ordinary user, nodes are on
 loopback with fewer faults; with --wired this is an error (exit code 2). The seed determines the faults and their times,

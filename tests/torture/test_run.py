@@ -30,7 +30,7 @@ def leftovers(pid: int) -> list[str]:
 
 
 def test_five_daemons_keep_their_guarantees_under_all_faults(run_seed: int | None) -> None:
-    """Five real daemons keep the guarantees of docs/promises.md under faults, and leave nothing behind."""
+    """Five real daemons keep the guarantees of docs/reference/guarantees.md under faults, and leave nothing behind."""
     reason = namespaces.why_no_namespaces()
     assert not reason, f"root must be able to run this test: {reason}"
     words = ["--wired", "--minutes", f"{SECONDS / 60:g}", "--seed", f"{run_seed or SEED:x}", "--nodes", "5"]

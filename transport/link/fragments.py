@@ -1,6 +1,7 @@
 """Splits ring frames that are too large for a path, and reassembles them in bounded memory.
 
-docs/protocol-links.md describes the format. Fragments may arrive in any order; when memory runs short, the oldest
+docs/internals/link-protocol.md describes the format. Fragments may arrive in any order; when memory runs short, the
+oldest
 incomplete frame is dropped. The plaintext of a ring packet has one of two forms:
 
     0x00, frame                                                        a whole frame

@@ -1,7 +1,7 @@
 """Encodes the link messages that test a path: ping, pong, MTU probe and probe acknowledgement.
 
 They travel inside the pairwise session (first byte below 0x40), so they are known to be authentic and fresh before they
-are decoded. docs/protocol-links.md describes them. All fields are big-endian and unsigned.
+are decoded. docs/internals/link-protocol.md describes them. All fields are big-endian and unsigned.
 
     PING       type 0x01, flags, id u64
     PONG       type 0x02, flags, id u64, ring seq u64, ring rep u16, ring incarnation u32
@@ -54,7 +54,10 @@ class Ping:
 
 @dataclass(slots=True)
 class Pong:
-    """Answers the ping with this id and names the ring whose verdicts the sender supports (docs/promises.md, Q4)."""
+    """Answers the ping with this id and names the ring whose verdicts the sender supports.
+
+    See docs/reference/guarantees.md, Q4.
+    """
 
     id: int
     ring_id: RingId

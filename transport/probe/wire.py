@@ -2,7 +2,7 @@
 
 They use the cluster's ports, and their first byte differs from that of every other datagram. Both ends of a check share
 a secret, and nobody else gets an answer. The content is not confidential, so it is signed (HMAC-SHA256, the first 16
-bytes) but not encrypted. docs/protocol-links.md describes the format.
+bytes) but not encrypted. docs/internals/link-protocol.md describes the format.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@
     HANDSHAKE_RESPONSE    84 bytes   second Noise message with (incarnation); mac1
     COOKIE                56 bytes   a sealed cookie for the address that sent the init
 
-docs/protocol-security.md contains the byte tables. No answer is larger than the datagram it answers.
+docs/internals/security-protocol.md contains the byte tables. No answer is larger than the datagram it answers.
 
 mac1 is a keyed hash. Its key is derived from the cluster key and the *receiver's* identity, so only a holder of the
 cluster key can compute mac1. A junk datagram therefore costs only a hash, not a curve operation.

@@ -1,8 +1,8 @@
 """Protects all datagrams of a node. A received datagram yields an authentic payload from a listed peer, or is dropped.
 
-docs/protocol-security.md contains the byte tables; the guarantees are X1 and X2 in docs/promises.md. This is a core as
-described in transport/core.py. Nothing that a peer or a stranger sends can make it raise an exception, flood the log or
-use unbounded memory. Dropped datagrams are counted in `dropped`.
+docs/internals/security-protocol.md contains the byte tables; the guarantees are X1 and X2 in
+docs/reference/guarantees.md. This is a core as described in transport/core.py. Nothing that a peer or a stranger sends
+can make it raise an exception, flood the log or use unbounded memory. Dropped datagrams are counted in `dropped`.
 
     open()            takes any datagram; returns its payload, or None if it was handled here or dropped
     seal_ring()       seals a payload once for all peers and links, with this node's sender key

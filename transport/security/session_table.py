@@ -1,7 +1,7 @@
 """Starts and answers handshakes, and holds the sessions with all peers.
 
-docs/protocol-security.md describes the protocol. No matter what arrives, the table holds at most 64 removed nodes and,
-for each peer, 8 answered inits, 8 unanswered inits and 2 sessions.
+docs/internals/security-protocol.md describes the protocol. No matter what arrives, the table holds at most 64 removed
+nodes and, for each peer, 8 answered inits, 8 unanswered inits and 2 sessions.
 """
 
 from __future__ import annotations

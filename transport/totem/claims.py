@@ -1,6 +1,6 @@
 """Chooses the reference value for the progress claims in the token, so that no single claim can suppress the others.
 
-The encoding is described in docs/protocol-totem.md under "Token".
+The encoding is described in docs/internals/totem-protocol.md under "Token".
 """
 
 from __future__ import annotations

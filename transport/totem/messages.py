@@ -1,8 +1,8 @@
 """Encodes the Totem messages of an installed ring: token, multicast, want and progress.
 
 The membership messages are in joins.py. Every message starts with a u8 type, which the endpoint adds in the case of a
-progress report. Integers are big-endian. The fields are listed in docs/protocol-totem.md. Decoders raise only WireError
-and check counts before allocating memory.
+progress report. Integers are big-endian. The fields are listed in docs/internals/totem-protocol.md. Decoders raise only
+WireError and check counts before allocating memory.
 
 For each member, in node id order, the token carries two u32 distances: from the member's aru up to `seq`, and from its
 progress claim up to `head` (0xFFFFFFFF: no claim). Entry i contains only values reported by member i itself, so a stale

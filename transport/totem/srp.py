@@ -1,7 +1,7 @@
 """Runs the Totem single-ring protocol on one node: input, output and timers. The phases are in membership.py.
 
-The protocol provides guarantees O1 to O6 in docs/promises.md and follows the exclusion rule in exclusion.py. Times are
-CLOCK_BOOTTIME seconds. Nothing that a peer sends can make a method raise.
+The protocol provides guarantees O1 to O6 in docs/reference/guarantees.md and follows the exclusion rule in
+exclusion.py. Times are CLOCK_BOOTTIME seconds. Nothing that a peer sends can make a method raise.
 
 A received token is processed in poll_transmit(), not in receive(). This lets a caller drain its sockets before the
 token is processed, which avoids needless retransmissions. If this process was paused, an overdue token is handled

@@ -67,7 +67,9 @@ def keys(facts: NodeFacts) -> Finding:
         with facts.owner_rights():
             read_keys(*paths, facts.config)
     except KeyFileError as error:
-        return problem(str(error), facts.damage_hint or "See 'Another file is damaged' in docs/operations.md")
+        return problem(
+            str(error), facts.damage_hint or "See 'Another file is damaged' in docs/failures/when-something-fails.md"
+        )
     return ok(f"{paths[0]} and {paths[1].name} are valid")
 
 

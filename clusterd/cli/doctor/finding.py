@@ -18,7 +18,7 @@ class Finding(NamedTuple):
     state:   None if the check was skipped; the message says why.
     message: one sentence. Its subject may be the check's name, as in `clocks: differ by at most 0.01 s`.
     advice:  a command or an instruction that fixes the problem, or "" if there is nothing to do.
-    code:    that of a problem in docs/problems.md; "" if the check's name says what kind of problem it is.
+    code:    one of docs/reference/problem-codes.md; "" if the check's name says what kind of problem it is.
     since:   Unix time at which the problem began, if known.
     skipped: why the check was skipped, or "".
     """

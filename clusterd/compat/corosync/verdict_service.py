@@ -1,6 +1,6 @@
 """Follows the verdict that corosync's services report: whether the votes in the active ring suffice.
 
-clusterd's own clients receive a stronger verdict (docs/quorum.md, "The verdict for corosync's programs").
+clusterd's own clients receive a stronger verdict (docs/reference/quorum.md, "The verdict for corosync's programs").
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Defines the messages between clusterd-compat and the daemon (docs/protocol.md, "Programs of corosync and pmxcfs").
+"""Defines the messages between clusterd-compat and the daemon.
+
+See docs/internals/wire-protocol.md, "Programs of corosync and pmxcfs".
 
 clusterd-compat accepts programs, because they insist on a server that runs as root. It passes each connection to the
 daemon, through a private Unix socket beside the daemon's local socket:

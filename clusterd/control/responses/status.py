@@ -346,7 +346,7 @@ class Link(TypedDict):
     active: whether this path is currently used for data.
     loss:   fraction of packets lost, from 0 to 1.
     since:  Unix time when the current state began.
-    reason_code: the kind of `reason`, for programs (docs/problems.md). Older daemons omit it.
+    reason_code: the kind of `reason`, for programs (docs/reference/problem-codes.md). Older daemons omit it.
     """
 
     peer: int
@@ -483,7 +483,7 @@ class LogWritten(TypedDict):
 class Metric(TypedDict):
     """A metric for a node, guest or storage.
 
-    text: values separated by colons (docs/client.md lists those of `pve2-node/NODE`).
+    text: values separated by colons (docs/reference/python-client.md lists those of `pve2-node/NODE`).
     time: when the metric arrived.
     """
 

@@ -1,4 +1,4 @@
-"""Identifies the clients of the local socket and decides what they may do (docs/security.md).
+"""Identifies the clients of the local socket and decides what they may do (docs/reference/security.md).
 
 The kernel reports the connected process (SO_PEERCRED); the client's own claims are ignored. Root and the daemon's user
 may do everything. Members of one configured group may change ordinary files and use locks. Every local user may read

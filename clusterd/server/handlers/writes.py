@@ -2,7 +2,7 @@
 
 A file larger than INLINE_BYTES is staged in chunks, and a single small operation commits them. Before this commit, the
 request has no effect. The ids of all operations are derived from the request's id, so a repeated request consists of
-the same operations, and each is applied at most once (docs/promises.md, S3).
+the same operations, and each is applied at most once (docs/reference/guarantees.md, S3).
 """
 
 from __future__ import annotations

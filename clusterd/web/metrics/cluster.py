@@ -1,6 +1,7 @@
 """clusterd's own metrics: the state of the cluster as one node sees it.
 
-docs/monitoring.md lists them for administrators. Their names and labels never change, because dashboards use them.
+docs/how-to/monitor-a-cluster.md lists them for administrators. Their names and labels never change, because dashboards
+use them.
 """
 
 from __future__ import annotations

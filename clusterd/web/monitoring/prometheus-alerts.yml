@@ -1,5 +1,5 @@
 # Alerts for clusterd. Severity `critical` is worth waking somebody up, `warning` can wait until the morning.
-# The scrape configuration that they need is in docs/monitoring.md: job "clusterd", with the label `cluster`.
+# The scrape configuration that they need is in docs/how-to/monitor-a-cluster.md: job "clusterd", with the label `cluster`.
 groups:
   - name: clusterd
     rules:

@@ -1,4 +1,6 @@
-"""Damages each file of a real store in four ways, and checks that there is a way out (docs/promises.md, S6 and S7).
+"""Damages each file of a real store in four ways, and checks that there is a way out.
+
+See docs/reference/guarantees.md, S6 and S7.
 
 The nodes start, or refuse all writes and name the node on which a recovery brings back what is readable. No node writes
 without an acknowledged write unless an operator has confirmed the loss.

@@ -1,4 +1,4 @@
-"""Tests the tree in SQLite: checkpoints and damage detection (cfs/io/database.py; docs/promises.md, S6)."""
+"""Tests the tree in SQLite: checkpoints and damage detection (cfs/io/database.py; docs/reference/guarantees.md, S6)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests damage in every kind of page of the database, and in its rollback journal (docs/promises.md, S6).
+"""Tests damage in every kind of page of the database, and in its rollback journal (docs/reference/guarantees.md, S6).
 
 Pages are changed in many places, and both files are truncated at and within every page or record. The damage must be
 detected or harmless.

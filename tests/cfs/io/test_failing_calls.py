@@ -1,4 +1,6 @@
-"""Tests the store with each of its file system calls failing, including SQLite's (docs/promises.md, S1, S5 and S6).
+"""Tests the store with each of its file system calls failing, including SQLite's.
+
+See docs/reference/guarantees.md, S1, S5 and S6.
 
 A script uses every function of a store. It is repeated with call 1, 2, 3 ... failing: either only that call, with EIO,
 or all calls from there on, with ENOSPC. The fast tier runs every thirteenth call. Everything acknowledged

@@ -1,9 +1,11 @@
-"""Tests a store whose log is truncated at any byte, has garbage after its end, or lacks sectors (docs/promises.md, S6).
+"""Tests a store whose log is truncated at any byte, has garbage after its end, or lacks sectors.
+
+See docs/reference/guarantees.md, S6.
 
 The result must be a prefix of what was written. After a clean stop, the marker is at the end of the log, so every
 truncation is detected. After a kill, the marker is at the last epoch or checkpoint. A log truncated after that point
-looks as if the crash had happened earlier, and only the other members can tell the difference (docs/store-format.md,
-"Directory").
+looks as if the crash had happened earlier, and only the other members can tell the difference
+(docs/internals/store-format.md, "Directory").
 """
 
 from __future__ import annotations

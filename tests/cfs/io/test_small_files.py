@@ -59,7 +59,10 @@ def replaced(memory: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.full
 def test_corrupt_replaces_loses_nothing(replaced: Path, memory: Path) -> None:
-    """If the file `replaces` is corrupt, the replaced tree is still quarantined and listed (docs/promises.md, S5)."""
+    """If the file `replaces` is corrupt, the replaced tree is still quarantined and listed.
+
+    See docs/reference/guarantees.md, S5.
+    """
     raw = (generations.generation_path(replaced, 2) / "replaces").read_bytes()
     for bad in corrupt_versions(raw):
         root = memory / "rotten"

@@ -186,7 +186,10 @@ def test_dropping_a_tail(disk: Disk) -> None:
 
 
 def test_dropped_tail_is_quarantined(real: RealDisk) -> None:
-    """A tail is quarantined before it is dropped, and can then be listed and read (docs/promises.md, S5)."""
+    """A tail is quarantined before it is dropped, and can then be listed and read.
+
+    See docs/reference/guarantees.md, S5.
+    """
     made = store_with_records(real)
     assert real.execute(TruncateTail(next(RECEIPTS), 3, True, "lost the merge")) == [None]
     (found,) = real.store.discarded()

@@ -1,4 +1,4 @@
-"""Tests the store with a failing disk and after crashes (docs/promises.md, S5 and S6)."""
+"""Tests the store with a failing disk and after crashes (docs/reference/guarantees.md, S5 and S6)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests that a running node finds damage in its store's files, and repairs it (docs/promises.md, S7)."""
+"""Tests that a running node finds damage in its store's files, and repairs it (docs/reference/guarantees.md, S7)."""
 
 from __future__ import annotations
 

@@ -18,7 +18,10 @@ SET = DataSet(2, {3: 1, 1: 2})
 
 
 def test_golden_record_and_chain() -> None:
-    """The encoding and the chain are fixed, because logs on disk contain them (docs/store-format.md, "Record")."""
+    """The encoding and the chain are fixed, because logs on disk contain them.
+
+    See docs/internals/store-format.md, "Record".
+    """
     record = LogRecord.after(START, EPOCH, RecordKind.EPOCH, b"body")
     head = bytes.fromhex("00000000000000010000000000000004000000010000004d02")
     assert record.chain == hashlib.sha256(GENESIS + head + b"body").digest()

@@ -330,7 +330,7 @@ def test_malformed_messages_are_counted(payload: bytes) -> None:
 
 
 def test_encoding_matches_the_documentation() -> None:
-    """The messages are encoded as described in docs/protocol.md, channel 6."""
+    """The messages are encoded as described in docs/internals/wire-protocol.md, channel 6."""
     from cfs.node_status.messages import encode
 
     assert encode(SnapshotStart()) == b"\x01\x02"

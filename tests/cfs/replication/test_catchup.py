@@ -38,7 +38,7 @@ def test_node_behind_the_log_receives_the_differences():
 
 
 def test_different_tree_at_the_same_index_is_replaced():
-    """A tree that differs from the others at the same log index is resynced (docs/promises.md, S4)."""
+    """A tree that differs from the others at the same log index is resynced (docs/reference/guarantees.md, S4)."""
     cluster = settled()
     write(cluster, 1, 5)
     cluster.run(0.5)

@@ -1,4 +1,4 @@
-"""Tests the comparison of the members' trees at runtime (cfs/replication/compare.py; docs/promises.md, S4)."""
+"""Tests the comparison of the members' trees at runtime (docs/reference/guarantees.md, S4)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests messages that are delivered after the transitional configuration (docs/protocol-store.md)."""
+"""Tests messages that are delivered after the transitional configuration (docs/internals/store-protocol.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests random episodes with returning members, copied disks and opening primaries (docs/promises.md, S1, S4 and S6).
+"""Tests random episodes with returning members, copied disks and opening primaries (guarantees S1, S4 and S6).
 `python -m tests.cfs.episodes` runs more of them.
 """
 

@@ -1,4 +1,4 @@
-"""Tests claims from a configuration that has ended (docs/protocol-store.md)."""
+"""Tests claims from a configuration that has ended (docs/internals/store-protocol.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests that a missing or older store does not count until it is resynced (docs/promises.md, S6)."""
+"""Tests that a missing or older store does not count until it is resynced (docs/reference/guarantees.md, S6)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests that a client gets one correct outcome for each write in time, even after a retry (docs/promises.md, S3)."""
+"""Tests that a client gets one correct outcome for each write in time, even after a retry.
+
+See docs/reference/guarantees.md, S3.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests the store with random faults (docs/promises.md, S1 to S6). `python -m tests.cfs.swarm` runs more seeds."""
+"""Tests the store with random faults (guarantees S1 to S6). `python -m tests.cfs.swarm` runs more seeds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests half of the data with an arbiter's vote (docs/protocol-store.md, "Half of the data")."""
+"""Tests half of the data with an arbiter's vote (docs/internals/store-protocol.md, "Half of the data")."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from transport.errors import WireError
 
 
 def test_golden_digest() -> None:
-    """The digest matches one computed by hand from docs/store-format.md, so that all versions agree on it."""
+    """The digest matches one computed by hand from docs/internals/store-format.md, so that all versions agree on it."""
     state = tree(put("a", b"hi", time=7, writer=3))
     entry = bytes.fromhex("0800030000000000000001000000000000000100000000000000070001") + b"a" + b"hi"
     total = hashlib.sha256(entry).digest()
@@ -21,7 +21,7 @@ def test_golden_digest() -> None:
 
 
 def test_digest_depends_on_history() -> None:
-    """Trees with the same content but different histories have different digests (docs/promises.md, S4)."""
+    """Trees with the same content but different histories have different digests (docs/reference/guarantees.md, S4)."""
     one, two = tree(put("a"), put("b")), tree(put("b"), put("a"))
     assert one.digest() != two.digest()
     assert one.digest() == tree(put("a"), put("b")).digest()

@@ -32,7 +32,7 @@ def upload(path: str, data: bytes = DATA) -> list[Operation]:
 
 
 def test_golden_digest() -> None:
-    """The digest matches one computed by hand from docs/store-format.md."""
+    """The digest matches one computed by hand from docs/internals/store-format.md."""
     state = tree(RAISE, *upload("a"))
     entry = bytes.fromhex("09 0001 0000000000000001 0000000000000001 00000000000003e8 0001") + b"a"
     total = hashlib.sha256(entry + hashlib.sha256(DATA).digest()).digest()

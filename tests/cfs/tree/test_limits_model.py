@@ -1,6 +1,6 @@
 """Tests refusals, limits, flags and uploads against a model made of dicts, and two replicas against each other.
 
-One of the replicas is regularly restored from an image of the other. The rules are in docs/store-format.md.
+One of the replicas is regularly restored from an image of the other. The rules are in docs/internals/store-format.md.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from transport.errors import OutcomeUnknown
 
 
 def test_an_id_is_applied_once() -> None:
-    """Applying a known id returns the stored result and changes nothing (docs/promises.md, S3)."""
+    """Applying a known id returns the stored result and changes nothing (docs/reference/guarantees.md, S3)."""
     state = TreeState()
     first = put("f", b"1")
     original = run(state, first, put("f", b"2"))[0]

@@ -1,4 +1,4 @@
-"""The files of a new cluster. The numbers in the test names refer to docs/requirements.md."""
+"""The files of a new cluster. The numbers in the test names refer to docs/reference/proxmox-manual.md."""
 
 from __future__ import annotations
 

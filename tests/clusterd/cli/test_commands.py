@@ -191,7 +191,7 @@ def test_hanging_write_exits_5(ctl: Ctl, node: ServedNode):
 
 def test_write_is_repeated_with_its_id(ctl: Ctl, node: ServedNode):
     """If a command exits 5, the error contains an operation id. Repeating the command with this id applies the
-    operation at most once (docs/promises.md, S3)."""
+    operation at most once (docs/reference/guarantees.md, S3)."""
     node.backend.fail = UNKNOWN
     error = ctl("fs", "put", "a", "--json", stdin=b"x").json["error"]
     assert f"fs outcome {error['operation_id']}" in error["hint"]

@@ -117,7 +117,7 @@ def test_stream_exits_3_when_daemon_stops(serve: Callable[..., ServedNode]):
 
 
 def test_interrupted_write_reports_its_id(node: ServedNode):
-    """Every write has an id for checking its outcome (docs/promises.md, S3), even after Ctrl-C."""
+    """Every write has an id for checking its outcome (docs/reference/guarantees.md, S3), even after Ctrl-C."""
     node.backend.hang = True
     write = subprocess.Popen(
         [sys.executable, "-m", "clusterd.cli", "--socket", node.path, "fs", "put", "a", "/dev/null"],

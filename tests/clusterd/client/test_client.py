@@ -111,7 +111,7 @@ def test_errors_are_typed(node: ServedNode):
 
 
 def test_the_same_operation_id_is_the_same_operation(node: ServedNode):
-    """A write repeated with the same id is carried out only once (docs/promises.md, S3)."""
+    """A write repeated with the same id is carried out only once (docs/reference/guarantees.md, S3)."""
     with Client(node.path) as client:
         first = client.put("a", b"1", operation_id="c" * 32)
         assert client.put("a", b"1", operation_id="c" * 32) == first
@@ -202,7 +202,7 @@ def test_a_daemon_that_dies_during_a_write_leaves_its_outcome_unknown(serve: Cal
 
 def test_operation_id_has_the_log_index_of_its_creation(node: ServedNode):
     """An operation id keeps the log index of the first attempt, however often the operation is repeated
-    (docs/promises.md, S3)."""
+    (docs/reference/guarantees.md, S3)."""
     with Client(node.path) as client:
         node.backend.fail = UNKNOWN
         with pytest.raises(OutcomeUnknown):

@@ -1,4 +1,4 @@
-"""docs/client.md: its examples work, and its tables list every error and every call."""
+"""docs/reference/python-client.md: its examples work, and its tables list every error and every call."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import UNKNOWN
 from transport.groups import Reason
 
-TEXT = (Path(__file__).parents[3] / "docs" / "client.md").read_text()
+TEXT = (Path(__file__).parents[3] / "docs/reference/python-client.md").read_text()
 
 
 def function(name: str) -> Any:

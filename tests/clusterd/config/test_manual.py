@@ -1,4 +1,4 @@
-"""corosync.conf as shown in Proxmox VE's manual. The numbers in the test names refer to docs/requirements.md."""
+"""corosync.conf as shown in Proxmox VE's manual. Test numbers: docs/reference/proxmox-manual.md."""
 
 from __future__ import annotations
 

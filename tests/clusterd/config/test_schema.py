@@ -20,7 +20,7 @@ def errors_of(text: str, me: str = "n1") -> list[str]:
 
 
 def test_a_minimal_configuration_has_clusterds_defaults():
-    """Three nodes with one link get the default timing of docs/timing.md, without warnings."""
+    """Three nodes with one link get the default timing of docs/reference/timing.md, without warnings."""
     config = config_of(three())
     assert (config.me, config.cluster_name, config.config_version) == (1, "lab", 3)
     assert config.transport.totem.token == 0.6 and config.transport.totem.hold == 0.075
@@ -442,7 +442,7 @@ def test_only_the_first_hundred_warnings_are_reported():
 
 @pytest.mark.parametrize(("count", "interval", "steady"), [(20, 0.072, False), (21, 0.12, True)])
 def test_a_large_cluster_pings_at_a_constant_rate(count: int, interval: float, steady: bool):
-    """A dead node's paths still go down before its token counts as lost (docs/timing.md)."""
+    """A dead node's paths still go down before its token counts as lost (docs/reference/timing.md)."""
     transport = config_of(BASE + nodelist(*map(node, range(1, count + 1)))).transport
     link = transport.links[0]
     assert (link.ping_interval, link.steady) == (interval, steady)

@@ -1,4 +1,4 @@
-"""Tests when the daemon reads its store back (docs/promises.md, S7)."""
+"""Tests when the daemon reads its store back (docs/reference/guarantees.md, S7)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Temporary files that stay on their node until they are renamed (clusterd/mount/drafts.py, docs/promises.md M2)."""
+"""Temporary files that stay on their node until they are renamed (docs/reference/guarantees.md, M2)."""
 
 from __future__ import annotations
 

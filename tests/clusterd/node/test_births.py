@@ -1,4 +1,4 @@
-"""Handshake stamps after a restart (docs/protocol-security.md, HANDSHAKE_INIT)."""
+"""Handshake stamps after a restart (docs/internals/security-protocol.md, HANDSHAKE_INIT)."""
 
 from tests.clusterd.memory import MemoryCluster
 

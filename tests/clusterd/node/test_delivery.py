@@ -186,7 +186,7 @@ def test_group_changes_are_reported_before_the_verdict() -> None:
 
 
 def test_held_messages_are_delivered_before_the_next_configuration() -> None:
-    """Messages waiting for a barrier are delivered before the next configuration (docs/promises.md, O5)."""
+    """Messages waiting for a barrier are delivered before the next configuration (docs/reference/guarantees.md, O5)."""
     memory = MemoryCluster(2)
     memory.run(2.0)
     join_group(memory, 1)
@@ -205,7 +205,10 @@ def test_held_messages_are_delivered_before_the_next_configuration() -> None:
 
 
 def test_a_late_verdict_is_reported_before_the_next_configuration() -> None:
-    """A verdict from the last packet of a ring is reported before the next configuration (docs/promises.md, Q3)."""
+    """A verdict from the last packet of a ring is reported before the next configuration.
+
+    See docs/reference/guarantees.md, Q3.
+    """
     memory = MemoryCluster(3)
     memory.run(5.0)
     node, events = memory.hosts[1].node, memory.hosts[1].events

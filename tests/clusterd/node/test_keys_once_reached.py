@@ -1,4 +1,4 @@
-"""Sender keys after a node has become reachable again (docs/protocol-security.md, SENDER_KEY)."""
+"""Sender keys after a node has become reachable again (docs/internals/security-protocol.md, SENDER_KEY)."""
 
 from tests.clusterd.memory import DELAY, MemoryCluster
 

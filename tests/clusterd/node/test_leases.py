@@ -94,7 +94,7 @@ def test_a_lease_passes_on_when_its_node_dies() -> None:
 
 
 def test_a_disconnected_node_revokes_its_leases_before_they_pass_on() -> None:
-    """A disconnected node revokes its leases before any other node gets them (docs/promises.md, Q4)."""
+    """A disconnected node revokes its leases before any other node gets them (docs/reference/guarantees.md, Q4)."""
     memory = make_cluster()
     request_lease(memory, 3, 1)
     memory.run(0.1)

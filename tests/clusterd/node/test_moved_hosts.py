@@ -1,4 +1,4 @@
-"""Hosts whose addresses change (docs/protocol-links.md, "Addresses")."""
+"""Hosts whose addresses change (docs/internals/link-protocol.md, "Addresses")."""
 
 from tests.clusterd.memory import MemoryCluster
 

@@ -271,7 +271,10 @@ def test_arbitrary_messages_raise_nothing(payload: bytes):
 
 
 def test_the_shortest_exclusion_time_counts():
-    """The shortest exclusion time of all members counts, because their files may differ (docs/promises.md, Q4)."""
+    """The shortest exclusion time of all members counts, because their files may differ.
+
+    See docs/reference/guarantees.md, Q4.
+    """
     ring = ring_without_quorum(1, 2)
     ring.nodes[1].exclusion, ring.nodes[2].exclusion = 3.0, 0.6
     blobs = {n: node.sync_state() for n, node in ring.nodes.items()}

@@ -72,7 +72,10 @@ def test_simultaneous_rotations_do_not_split_the_cluster():
 
 
 def test_a_removal_rotates_the_cluster_key():
-    """The remaining nodes replace the cluster key once the removed node has left the ring (docs/promises.md, X2)."""
+    """The remaining nodes replace the cluster key once the removed node has left the ring.
+
+    See docs/reference/guarantees.md, X2.
+    """
     memory = make_cluster()
     text = config_text(2, version=2)
     memory.run_action(1, lambda: memory.hosts[1].node.change_config(text, memory.now))
@@ -98,7 +101,7 @@ def test_the_key_is_replaced_after_each_of_two_removals():
 
 def test_a_member_that_was_off_during_a_removal_causes_a_rotation():
     """When a member that was off during a removal returns, the key is replaced again, because the removed node may have
-    got it from that member (docs/promises.md, X2)."""
+    got it from that member (docs/reference/guarantees.md, X2)."""
     memory = make_cluster(5)
     memory.kill(4)
     memory.kill(5)

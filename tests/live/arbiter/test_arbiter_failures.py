@@ -1,4 +1,4 @@
-"""Two nodes and an arbiter after each failure and each pair of failures, as in the table of docs/quorum.md.
+"""Two nodes and an arbiter after each failure and each pair of failures, as in the table of docs/reference/quorum.md.
 
 Programs write through both nodes meanwhile. No acknowledged write is lost, and the nodes are never quorate apart.
 """
@@ -41,7 +41,7 @@ NAMES = {"none": [], "1": [1], "2": [2], "both": [1, 2]}
 
 def table() -> dict[tuple[str, ...], list[int]]:
     """Return the table of the documentation: failures -> the nodes that can write."""
-    text = (ROOT / "docs" / "quorum.md").read_text()
+    text = (ROOT / "docs/reference/quorum.md").read_text()
     lines = re.findall(r"^\| (.+?) \|$", text[text.index("| first, and then |") :].partition("\n\n")[0], re.MULTILINE)
     (_, _, *columns), *rows = [[cell.strip() for cell in line.split("|")] for line in lines]
     found = {}

@@ -1,4 +1,4 @@
-"""`make install`, and the life of a cluster whose daemons run as ordinary users (docs/cluster-life.md)."""
+"""`make install`, and the life of a cluster whose daemons run as ordinary users (docs/start/create-a-cluster.md)."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def documented(page: str, command: str) -> str:
 
 @pytest.mark.needs("root", *corosync_peers.PROGRAMS)
 def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path: Path) -> None:
-    """The steps in docs/from-corosync.md and docs/from-proxmox.md keep the node ids, addresses and files."""
+    """The steps in docs/move/ keep the node ids, addresses and files."""
     with hosts(tmp_path, ["hp1", "hp2"]) as (one, two):
         for host in (one, two):
             host.environment["PATH"] = f"/usr/local/bin:{os.environ['PATH']}"
@@ -161,7 +161,7 @@ def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path:
             host.run("tee", "/etc/corosync/corosync.conf", stdin=OLD_CONFIG)
             host.run("corosync")
         wait_until(lambda: "Total votes:      2" in one.run("corosync-quorumtool", "-s", check=False).stdout)
-        line = documented("from-corosync.md", "clusterctl import")
+        line = documented("move/from-corosync.md", "clusterctl import")
         run_parallel(*(lambda host=host: host.run_line(f"{line} --yes") for host in (one, two)))
         nodes = json.loads(two.run(CTL, "nodes", "--json").stdout)["nodes"]
         assert [(node["id"], node["name"], node["online"]) for node in nodes] == [(11, "hp1", True), (12, "hp2", True)]
@@ -170,9 +170,9 @@ def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path:
         options = "--exclude='./.*' --exclude=./corosync.conf --exclude=./priv/lock "
         options += "--exclude='pve-root-ca.*' --exclude='pve-ssl.*' "
         options += "--exclude=./local --exclude=./qemu-server --exclude=./lxc --exclude=./openvz ."
-        pack = documented("from-proxmox.md", f"tar -C /etc/pve -czf /root/pve.tar.gz {options}")
+        pack = documented("move/from-proxmox-ve.md", f"tar -C /etc/pve -czf /root/pve.tar.gz {options}")
         one.run_line(pack.replace("/etc/pve", "/mnt/old").replace("/root", "/mnt"))
-        one.run_line(f"cd /mnt && {documented('from-proxmox.md', 'tar -C /etc/pve -xzf pve.tar.gz')}")
+        one.run_line(f"cd /mnt && {documented('move/from-proxmox-ve.md', 'tar -C /etc/pve -xzf pve.tar.gz')}")
         assert two.run_line("cat /etc/pve/storage.cfg /etc/pve/qemu-server/100.conf").stdout == "old\nmemory: 2048\n"
         assert "cluster_name: old" in two.run("cat", "/etc/pve/corosync.conf").stdout
         assert "all certificates are already valid" in one.run(CTL, "updatecerts").stdout

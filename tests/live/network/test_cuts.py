@@ -1,4 +1,7 @@
-"""A lab's cuts have the same effect as a firewall, and the new rings are stable (docs/promises.md, L1 and L4)."""
+"""A lab's cuts have the same effect as a firewall, and the new rings are stable.
+
+See docs/reference/guarantees.md, L1 and L4.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Invalid input on UDP ports and local sockets is counted and dropped (docs/promises.md, X1).
+"""Invalid input on UDP ports and local sockets is counted and dropped (docs/reference/guarantees.md, X1).
 
 It does not crash the daemon, flood the log or use up memory.
 """

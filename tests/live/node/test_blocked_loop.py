@@ -1,4 +1,7 @@
-"""A daemon whose event loop is blocked by its own code reports the function (docs/operations.md, "It is slow")."""
+"""A daemon whose event loop is blocked by its own code reports the function.
+
+See docs/failures/when-something-fails.md, "It is slow".
+"""
 
 from __future__ import annotations
 

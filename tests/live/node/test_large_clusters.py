@@ -1,4 +1,7 @@
-"""Clusters of more than three nodes form one ring, and agree when a node dies (docs/promises.md, L1 and L2)."""
+"""Clusters of more than three nodes form one ring, and agree when a node dies.
+
+See docs/reference/guarantees.md, L1 and L2.
+"""
 
 from __future__ import annotations
 

@@ -147,7 +147,10 @@ def test_a_hung_daemon_stops_its_watchdog(tmp_path: Path) -> None:
 
 @needs_root
 def test_permissions_of_another_user(lab: Make, tmp_path: Path) -> None:
-    """An ordinary user can read the status and the names of files, but nothing else (docs/promises.md, X3)."""
+    """An ordinary user can read the status and the names of files, but nothing else.
+
+    See docs/reference/guarantees.md, X3.
+    """
     cluster = lab(1)
     with cluster.client(1) as client:
         client.put("public", b"for all")

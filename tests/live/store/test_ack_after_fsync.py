@@ -1,4 +1,7 @@
-"""Acknowledgements are sent only after the fsyncs of the required set, as strace shows (docs/promises.md, S1)."""
+"""Acknowledgements are sent only after the fsyncs of the required set, as strace shows.
+
+See docs/reference/guarantees.md, S1.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node with damaged, missing or outdated state never leads (docs/promises.md, S6)."""
+"""A node with damaged, missing or outdated state never leads (docs/reference/guarantees.md, S6)."""
 
 from __future__ import annotations
 
@@ -114,7 +114,10 @@ def test_lost_and_outdated_state_never_leads(lab: Lab) -> None:
 
 
 def test_running_nodes_repair_rot_that_all_of_them_have(lab: Lab) -> None:
-    """`doctor --deep` finds and repairs it without a new ring. The result survives a restart (docs/promises.md, S7)."""
+    """`doctor --deep` finds and repairs it without a new ring. The result survives a restart.
+
+    See docs/reference/guarantees.md, S7.
+    """
     cluster = lab(3, "totem.token=3000")
     with cluster.client(1) as client:
         for number in range(10):
@@ -141,7 +144,7 @@ def test_running_nodes_repair_rot_that_all_of_them_have(lab: Lab) -> None:
 
 @pytest.mark.timeout(600)  # it starts a daemon for each file and each kind of damage
 def test_no_damaged_file_is_a_dead_end_for_a_single_node(lab: Lab, tmp_path: Path) -> None:
-    """The node starts, or all commands name `recover`, which brings the files back (docs/promises.md, S7).
+    """The node starts, or all commands name `recover`, which brings the files back (docs/reference/guarantees.md, S7).
 
     tests/cfs/io/test_damaged_files.py has the same table for several nodes.
     """

@@ -1,4 +1,4 @@
-"""A daemon with a full or read-only disk does not stop the others (docs/promises.md, S1 and S3)."""
+"""A daemon with a full or read-only disk does not stop the others (docs/reference/guarantees.md, S1 and S3)."""
 
 from __future__ import annotations
 

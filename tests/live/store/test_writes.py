@@ -1,4 +1,4 @@
-"""Repeated, large and pending writes of local clients to real daemons (docs/promises.md, S3)."""
+"""Repeated, large and pending writes of local clients to real daemons (docs/reference/guarantees.md, S3)."""
 
 from __future__ import annotations
 

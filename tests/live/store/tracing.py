@@ -1,4 +1,6 @@
-"""Traces daemons with strace, and finds acknowledgements sent before the fsyncs they need (docs/promises.md, S1).
+"""Traces daemons with strace, and finds acknowledgements sent before the fsyncs they need.
+
+See docs/reference/guarantees.md, S1.
 
 The trace has the bytes of each call. A request is read from a client's socket, its acknowledgement is written there,
 and its record is written to a log segment. The record is on disk once the first fsync of that file to start after the

@@ -1,4 +1,4 @@
-"""A real Prometheus finds and monitors the nodes of a lab with the configuration in docs/monitoring.md."""
+"""A real Prometheus finds and monitors a lab's nodes with the configuration in docs/how-to/monitor-a-cluster.md."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ def test_prometheus_finds_and_monitors_all_nodes(lab: Callable[..., Cluster], tm
 
 
 def configure(place: Path, cluster: Cluster, names: dict[str, str]) -> None:
-    """Follow docs/monitoring.md. names: name in the documentation -> address."""
-    text = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/monitoring.md").read_text(), re.DOTALL)[0]
+    """Follow docs/how-to/monitor-a-cluster.md. names: name in the documentation -> address."""
+    text = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/how-to/monitor-a-cluster.md").read_text(), re.DOTALL)[0]
     for name, address in names.items():
         assert name in text
         text = text.replace(name, address)

@@ -1,6 +1,7 @@
 """Models rings, quorum and the store of a small cluster, to test the arbiter (chaos.py).
 
-Each part follows its documented rules in a few lines: docs/protocol-totem.md, docs/quorum.md, docs/protocol-store.md.
+Each part follows its documented rules in a few lines: docs/internals/totem-protocol.md, docs/reference/quorum.md,
+docs/internals/store-protocol.md.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ RING_TIME = 0.3
 
 
 class Broken(Exception):  # noqa: N818 named after the result, not the error
-    """Raised when a promise is broken. promise: its name in docs/promises.md."""
+    """Raised when a promise is broken. promise: its name in docs/reference/guarantees.md."""
 
     def __init__(self, promise: str, text: str) -> None:
         super().__init__(f"{promise}: {text}")

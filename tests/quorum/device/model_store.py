@@ -1,6 +1,7 @@
 """Models the replicated store as logs of records: which log leads, what a primary may acknowledge, what a node proves.
 
-A log contains writes (numbers) and epochs. It follows the rules of docs/protocol-store.md for clusters with a witness.
+A log contains writes (numbers) and epochs. It follows the rules of docs/internals/store-protocol.md for clusters with a
+witness.
 """
 
 from __future__ import annotations

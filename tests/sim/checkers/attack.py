@@ -2,7 +2,7 @@
 log without bound (X1).
 
 Crashes appear as exceptions, and forged or replayed messages as violations of E1 to E15. This module checks throughout
-every run that the tables which strangers can fill stay within their limits (docs/protocol-security.md).
+every run that the tables which strangers can fill stay within their limits (docs/internals/security-protocol.md).
 
 In runs where strangers are the only trouble, it also checks that the ring does not re-form, that each of their packets
 is refused and counted, that no stranger receives more bytes than it sent, and that the log stays quiet.

@@ -28,7 +28,7 @@ from transport.events import ConfigurationChange
 from transport.ids import NO_RING, NodeId, RingId
 from transport.service import Multicast
 
-SHARE = 0.8  # of T_excl: the length of a lease (docs/promises.md, Q4)
+SHARE = 0.8  # of T_excl: the length of a lease (docs/reference/guarantees.md, Q4)
 SLIVER = 1e-6  # seconds around the end of a lease in which either answer is right, because of rounding
 
 Numbers = tuple[int, int, int, int, bool]  # expected, highest expected, total, quorum, quorate by votes or by a rule

@@ -1,4 +1,7 @@
-"""Tests a cluster with an arbiter, which records who has the newest writes (docs/quorum.md, "With an arbiter")."""
+"""Tests a cluster with an arbiter, which records who has the newest writes.
+
+See docs/reference/quorum.md, "With an arbiter".
+"""
 
 from __future__ import annotations
 

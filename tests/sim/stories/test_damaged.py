@@ -1,4 +1,4 @@
-"""Tests the repair and the recovery of damaged stores (docs/promises.md, S7)."""
+"""Tests the repair and the recovery of damaged stores (docs/reference/guarantees.md, S7)."""
 
 from __future__ import annotations
 

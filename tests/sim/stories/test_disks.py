@@ -1,4 +1,4 @@
-"""Tests lost, full and slow disks, and the limits of a lost store (S1, S6, docs/protocol-store.md)."""
+"""Tests lost, full and slow disks, and the limits of a lost store (S1, S6, docs/internals/store-protocol.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests options of the quorum section: last_man_standing and tie breakers (docs/quorum.md)."""
+"""Tests options of the quorum section: last_man_standing and tie breakers (docs/reference/quorum.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Makes a failure happen in a half-broken cluster, and compares it with the prediction (docs/promises.md, T1)."""
+"""Makes a failure happen in a half-broken cluster, and compares it with the prediction.
+
+See docs/reference/guarantees.md, T1.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests the loss of one of two nodes with each option of the quorum section (docs/quorum.md)."""
+"""Tests the loss of one of two nodes with each option of the quorum section (docs/reference/quorum.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tests reordered, duplicated, lost and contradictory fragments, and their memory limit (docs/protocol-links.md)."""
+"""Tests reordered, duplicated, lost and contradictory fragments, and their memory limit.
+
+See docs/internals/link-protocol.md.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ def test_a_frame_within_the_budget_goes_whole() -> None:
 
 
 def test_golden_fragment_header() -> None:
-    """A fragment has the header documented in docs/protocol-links.md."""
+    """A fragment has the header documented in docs/internals/link-protocol.md."""
     first, second = Fragmenter(0x01020304).split(frame_of(BUDGET + 1), BUDGET)
     assert first[:13].hex() == "01" + "01020304" + "0000" + "0002" + f"{BUDGET + 1:08x}"
     assert second[:13].hex() == "01" + "01020304" + "0001" + "0002" + f"{BUDGET + 1:08x}"

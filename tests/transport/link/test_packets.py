@@ -1,4 +1,4 @@
-"""Tests the encoding of the link messages (docs/protocol-links.md)."""
+"""Tests the encoding of the link messages (docs/internals/link-protocol.md)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ GOLDEN = [
 
 @pytest.mark.parametrize(("message", "wire"), GOLDEN)
 def test_golden_bytes(message: Ping | Pong | ProbeAck, wire: str) -> None:
-    """Link messages have the bytes documented in docs/protocol-links.md."""
+    """Link messages have the bytes documented in docs/internals/link-protocol.md."""
     assert message.encode().hex() == wire
     assert decode(bytes.fromhex(wire)) == message
 

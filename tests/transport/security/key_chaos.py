@@ -5,7 +5,8 @@ Each run is determined by its seed.
     python -m tests.transport.security.key_chaos [FIRST] [COUNT]
 
 The nodes send, restart and see clock jumps, and one may be removed. Recorded datagrams of all kinds are sent again to
-any node at any time, and some are delayed. The results are checked from outside, against docs/protocol-security.md:
+any node at any time, and some are delayed. The results are checked from outside, against
+docs/internals/security-protocol.md:
 
     X1  each process accepts a ring payload once, and none that was sent before it started; no counter of a key is used
         twice; replayed datagrams disconnect nobody
@@ -31,7 +32,7 @@ NEW_KEYS = REMOVAL_LIMIT + 1.0  # seconds after which a removed node can no long
 
 
 class Broken(Exception):  # noqa: N818  the field's word
-    """Raised when a promise is broken. `promise` is its name in docs/promises.md."""
+    """Raised when a promise is broken. `promise` is its name in docs/reference/guarantees.md."""
 
     def __init__(self, promise: str, text: str) -> None:
         super().__init__(f"{promise}: {text}")

@@ -271,7 +271,7 @@ def test_malformed_control_messages(message: bytes) -> None:
 
 
 def test_golden_control_messages() -> None:
-    """Messages about keys have the bytes documented in docs/protocol-security.md."""
+    """Messages about keys have the bytes documented in docs/internals/security-protocol.md."""
     assert messages.encode_sender_key(0x00020007, 5, b"k" * 32).hex() == (
         "40" + "00020007" + "0000000000000005" + "6b" * 32
     )
@@ -285,7 +285,7 @@ def test_golden_control_messages() -> None:
 
 
 def test_golden_datagrams() -> None:
-    """The five datagrams have the headers documented in docs/protocol-security.md."""
+    """The five datagrams have the headers documented in docs/internals/security-protocol.md."""
     world = make_world()
     first = {packet.kind: packet for packet in reversed(world.seen)}
     init, response, session = (first[kind].data for kind in (1, 2, 4))

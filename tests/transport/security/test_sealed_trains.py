@@ -1,4 +1,7 @@
-"""Tests frames that are sealed in one call and sent in several datagrams (docs/protocol-security.md, "TRAIN")."""
+"""Tests frames that are sealed in one call and sent in several datagrams.
+
+See docs/internals/security-protocol.md, "TRAIN".
+"""
 
 from __future__ import annotations
 

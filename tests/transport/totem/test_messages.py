@@ -45,7 +45,7 @@ def commit() -> CommitToken:
 
 
 def test_token_bytes() -> None:
-    """A token has the bytes documented in docs/protocol-totem.md."""
+    """A token has the bytes documented in docs/internals/totem-protocol.md."""
     assert token().encode().hex() == (
         "0100" + RING_HEX + "0000000000000007" "00000000000003e8" "0000000000000032" "0000000000000009"
         "00001000" "00000200" "02" "01" "01" "03" "0002"
@@ -94,7 +94,7 @@ def test_token_out_of_range_is_refused(spoil: Callable[[Token], None]) -> None:
 
 
 def test_mcast_bytes() -> None:
-    """A multicast has the 26-byte header documented in docs/protocol-totem.md."""
+    """A multicast has the 26-byte header documented in docs/internals/totem-protocol.md."""
     frame = pack_mcast(pack_ring(RING), 258, 4660, SAFE | ENCAPSULATED, b"body")
     assert frame.hex() == "02031234" + RING_HEX + "0000000000000102" + b"body".hex()
     assert mcast_head(frame) == (SAFE | ENCAPSULATED, 4660, pack_ring(RING), 258)
@@ -102,7 +102,7 @@ def test_mcast_bytes() -> None:
 
 
 def test_want_and_progress_bytes() -> None:
-    """A want and a progress report have the bytes documented in docs/protocol-totem.md."""
+    """A want and a progress report have the bytes documented in docs/internals/totem-protocol.md."""
     want = Want(RING, 77)
     assert want.encode().hex() == "0500" + RING_HEX + "000000000000004d"
     assert Want.decode(want.encode()) == want
@@ -112,7 +112,7 @@ def test_want_and_progress_bytes() -> None:
 
 
 def test_join_bytes() -> None:
-    """A join has the bytes documented in docs/protocol-totem.md, with ages in hundredths of a second."""
+    """A join has the bytes documented in docs/internals/totem-protocol.md, with ages in hundredths of a second."""
     data = join(10.0).encode(10.0)
     assert data.hex() == (
         "03" "01" "0001" "0000000000000063" "03" "02" "0001" "0002" "02bc" "03"
@@ -136,7 +136,7 @@ def test_join_of_64_nodes_is_small() -> None:
 
 
 def test_commit_token_bytes() -> None:
-    """A commit token has the bytes documented in docs/protocol-totem.md."""
+    """A commit token has the bytes documented in docs/internals/totem-protocol.md."""
     data = commit().encode()
     assert data.hex() == (
         "0400" + RING_HEX + "00000001" "02"

@@ -1,4 +1,4 @@
-"""Tests of `delnode` and `leave`. The numbers in the names refer to docs/requirements.md."""
+"""Tests of `delnode` and `leave`. The numbers in the names refer to docs/reference/proxmox-manual.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Permissions by peer credentials (docs/promises.md, X3)."""
+"""Permissions by peer credentials (docs/reference/guarantees.md, X3)."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ def times(onsets: Onsets, now: float, *found: Problem) -> list[float]:
 def test_the_documentation_lists_every_code():
     sources = [path.read_text() for package in ("clusterd", "guests") for path in (ROOT / package).rglob("*.py")]
     used = {code for text in sources for code in re.findall(r'\bcode="([a-z_]+)"', text)}
-    listed = re.findall(r"^\| `(\w+)` \|", (ROOT / "docs/problems.md").read_text(), re.MULTILINE)
+    listed = re.findall(r"^\| `(\w+)` \|", (ROOT / "docs/reference/problem-codes.md").read_text(), re.MULTILINE)
     assert sorted(listed) == sorted({*used, OTHER_PROBLEM})
 
 
