@@ -131,8 +131,8 @@ def restore_interrupted_join(options: argparse.Namespace, log: Log) -> bool:
     """
     if not (options.state / "before-joining").exists():
         return True
-    from clusterd.admin.undo.unfinished_join import restore_at_start
     from clusterd.state.node_paths import NodePaths
+    from clusterd.state.unfinished_join import restore_at_start
 
     return restore_at_start(NodePaths(options.config, options.state, options.socket), log.warning)
 

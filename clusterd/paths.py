@@ -5,6 +5,13 @@ from __future__ import annotations
 CONFIGURATION = "corosync.conf"
 AUTHORITY, AUTHORITY_KEY = "pve-root-ca.pem", "priv/pve-root-ca.key"
 
+JOINING_FOLDER = "priv/joining"
+LEAVING_FOLDER = "priv/leaving"
+"""Contains a JSON file NAME with {"node", "by"} for each leaving node.
+
+Another member uses the file to log the departure, because a leaving node's own log entries are lost.
+"""
+
 RENAMING = "priv/renaming"
 """Path of a file that exists while a node is being renamed. It contains the old and the new name, one per line.
 

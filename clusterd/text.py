@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -28,3 +29,11 @@ def describe_presence(node: Node) -> str:
         return "online"
     why = node.get("gives_way")
     return "offline" if why is None else f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"
+
+
+def parse_duration(text: str) -> float:
+    """Convert `90`, `90s`, `10m`, `2h` or `1d` to seconds. Raises ValueError."""
+    found = re.fullmatch(r"([0-9]{1,6})([smhd]?)", text)
+    if found is None or int(found[1]) == 0:
+        raise ValueError("expected a duration such as 10m, 2h or 1d")
+    return float(int(found[1]) * {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}[found[2]])

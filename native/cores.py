@@ -11,6 +11,7 @@ CORES = (
     "cfs/*.py",
     "clusterd/node/*.py",
     "clusterd/reconfig/*.py",
+    "clusterd/records/*.py",
     "clusterd/compat/ipc/connection.py",
     "clusterd/compat/ipc/messages.py",
     "clusterd/compat/ipc/rings.py",

@@ -32,16 +32,16 @@ daemon.minutes := 4
 
 simulator.tests := tests/sim
 simulator.then = $(PY) -m tests.sim.sweep --known --first $(SEED)000 --count 200 --nice 0 --file "$$(mktemp)"
-simulator.code := transport quorum cfs clusterd/node clusterd/reconfig
+simulator.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/records
 simulator.minutes := 8
 
 stories.then = $(PY) -m tests.sim.stories.play --exhaustive --seed $(SEED)
-stories.code := transport quorum cfs clusterd/node clusterd/reconfig tests/sim/stories
+stories.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/records tests/sim/stories
 stories.minutes := 10
 
 mutants.tests := tests/mutants
 mutants.then = $(PY) -m tests.mutants --known
-mutants.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/mount
+mutants.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/records clusterd/mount
 mutants.minutes := 3
 
 fuzz.tests := tests/fuzz
@@ -50,7 +50,7 @@ fuzz.code := transport quorum cfs clusterd/config clusterd/control clusterd/comp
 fuzz.minutes := 3
 
 node.tests := tests/live/node
-node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/server clusterd/health clusterd/control clusterd/cli clusterd/lab
+node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/records clusterd/server clusterd/health clusterd/control clusterd/cli clusterd/lab
 node.minutes := 4
 
 network.tests := tests/live/network
@@ -58,7 +58,7 @@ network.code := transport/io transport/link transport/probe clusterd/netcheck cl
 network.minutes := 2
 
 joining.tests := tests/live/joining
-joining.code := clusterd/admin clusterd/server/admission clusterd/cli/pvecm clusterd/cli/cluster
+joining.code := clusterd/admin clusterd/jobs clusterd/server/admission clusterd/cli/pvecm clusterd/cli/cluster
 joining.minutes := 10
 
 device.tests := tests/quorum/device

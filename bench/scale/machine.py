@@ -18,7 +18,7 @@ from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ProbeDisk, 
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged
-from clusterd.reconfig.removed_nodes import RemovalsChanged
+from clusterd.records.removed_nodes import RemovalsChanged
 from quorum.events import SaveState, Verdict
 from tests.sim.build import SharedSetup
 from tests.sim.clock import Clock

@@ -6,11 +6,11 @@ import ipaddress
 from collections.abc import Mapping
 
 from clusterd.admin.names import LinkAddress
-from clusterd.client import UsageError
+from clusterd.client import Client, NotFound, UsageError
 from clusterd.config.values import parse_ip
 from clusterd.host import resolver
 from clusterd.host.deadlines import look_up
-from clusterd.host.interfaces import InterfaceAddress, list_addresses
+from clusterd.host.interfaces import ADDRESSES, InterfaceAddress, decode_published, list_addresses
 
 DEFAULT_IP_VERSION = "ipv4-6"
 """The `ip_version` of a new cluster. IPv4 is preferred for host names with addresses of both families."""
@@ -93,3 +93,11 @@ def _choice(link: int = 0) -> str:
 
 def _usable() -> list[InterfaceAddress]:
     return [one for one in list_addresses() if one.usable]
+
+
+def published_addresses(client: Client, node: str) -> list[InterfaceAddress]:
+    """Return the addresses that a node has published; an empty list if there are none or their format is unknown."""
+    try:
+        return decode_published(client.value(ADDRESSES, node)["data"])
+    except NotFound:
+        return []

@@ -10,7 +10,7 @@ import contextlib
 import os
 import time
 
-from clusterd.admin import audit, certificate_renewal, guests, new_config
+from clusterd.admin import audit, guests, new_config
 from clusterd.admin.importing import old_config, programs
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
@@ -20,6 +20,7 @@ from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
+from clusterd.jobs import certificate_renewal
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
 from clusterd.state.node_paths import NodePaths

@@ -15,8 +15,7 @@ from clusterd.auth import password, tokens, totp, web_users
 from clusterd.client import Client, ClientError, NotFound
 from clusterd.config.draft import ConfigDraft
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
-from clusterd.paths import AUTHORITY_KEY, RENAMING
-from clusterd.server.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.paths import AUTHORITY_KEY, JOINING_FOLDER, LEAVING_FOLDER, RENAMING
 from quorum.device.credentials import PATH as DEVICE_KEY
 from quorum.device.credentials import DeviceCredentials
 

@@ -23,27 +23,28 @@ from typing import Any
 
 from cfs.limits import LEVEL
 from clusterd import __version__
-from clusterd.admin import addresses, audit, certificate_renewal, create
+from clusterd.admin import addresses, audit, create
 from clusterd.admin.config_edit import change_votes
 from clusterd.admin.https_client import HttpsClient
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep, Started
-from clusterd.admin.undo import guard, unfinished_join
-from clusterd.admin.undo.file_swap import FileSwap
+from clusterd.admin.undo import guard
 from clusterd.auth import tokens
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Denied, Failed, NotFound, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.values import parse_ip
+from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
+from clusterd.jobs import certificate_renewal
 from clusterd.netcheck import findings
 from clusterd.netcheck.findings import Finding
 from clusterd.netcheck.listening import answer_probes
-from clusterd.server.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
-from clusterd.server.admission.checks import JOIN_VERSION
-from clusterd.state import old_cluster
+from clusterd.paths import JOINING_FOLDER
+from clusterd.state import old_cluster, unfinished_join
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 
 _RETRY = 0.3
@@ -391,7 +392,7 @@ def is_member(cluster: ClusterConfig, address: str, client: Client) -> bool:
     if wanted & {parse_ip(one) or one for node in nodes for one in (node.name, *node.addresses.values())}:
         return True
     with contextlib.suppress(ClientError):
-        return any(one.ip in wanted for node in nodes for one in interfaces.published_addresses(client, node.name))
+        return any(one.ip in wanted for node in nodes for one in addresses.published_addresses(client, node.name))
     return False
 
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterd.admin import audit, certificate_renewal, create, own_certificate, quorum_device, ssh_keys
+from clusterd.admin import audit, create, own_certificate, quorum_device, ssh_keys
 from clusterd.admin.config_edit import (
     change_config,
     change_votes,
@@ -48,7 +48,8 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
-from clusterd.server.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.jobs import certificate_renewal
+from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS

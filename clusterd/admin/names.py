@@ -1,4 +1,4 @@
-"""Parses names, link addresses and durations given on the command line. Names follow the rules of Proxmox VE."""
+"""Parses names and link addresses given on the command line. Names follow the rules of Proxmox VE."""
 
 from __future__ import annotations
 
@@ -68,14 +68,6 @@ def link_address(text: str) -> LinkAddress:
     if not re.fullmatch(r"[0-9]{1,3}", priority) or int(priority) > 255:
         raise ValueError("a priority is a whole number from 0 to 255; the highest is used first")
     return LinkAddress(found["address"], int(priority))
-
-
-def duration(text: str) -> float:
-    """Convert `90`, `90s`, `10m`, `2h` or `1d` to seconds. Raises ValueError."""
-    found = re.fullmatch(r"([0-9]{1,6})([smhd]?)", text)
-    if found is None or int(found[1]) == 0:
-        raise ValueError("expected a duration such as 10m, 2h or 1d")
-    return float(int(found[1]) * {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}[found[2]])
 
 
 def given_links(values: dict[str, LinkAddress | None]) -> dict[int, LinkAddress]:

@@ -14,8 +14,8 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
-from clusterd.admin import certificates
-from clusterd.admin.certificates import CertificatePair
+from clusterd.auth import certificates
+from clusterd.auth.certificates import CertificatePair
 from clusterd.client import Client, NotFound, UsageError
 from clusterd.host.own_certificate import UnusableError, covers, load_own_certificate
 from clusterd.paths import certificate_path, own_certificate_path, own_key_path

@@ -27,9 +27,9 @@ from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.values import is_address
+from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.health import running_version
 from clusterd.health.running_version import RunningVersion
-from clusterd.server.admission.arbiter_check import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.text import join_names
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT

@@ -21,7 +21,7 @@ import re
 from typing import Any, NamedTuple
 
 from clusterd.auth import password
-from clusterd.server.connections.credentials import Role
+from clusterd.auth.credentials import Role
 
 ADMIN = "admin"
 FOLDER = "priv/web"

@@ -105,9 +105,9 @@ class CommandContext:
 
     def daemon_rights(self) -> AbstractContextManager[None]:
         """Access files with the rights of the daemon's user inside the `with` block (clusterd/host/owner.py)."""
+        from clusterd.auth.credentials import peer_of
         from clusterd.control import sockets
         from clusterd.host.owner import rights_of, rights_of_owner
-        from clusterd.server.connections.credentials import peer_of
 
         with sockets.connect(self.socket(), self.client().timeout) as connection:
             daemon = peer_of(connection)

@@ -163,8 +163,8 @@ def daemon_page(name: str, about: str, parser: argparse.ArgumentParser, statuses
 
 
 def clusterd_qnetd() -> Page:
+    from clusterd.host.local_arbiter import SOCKET
     from clusterd.qnetd.__main__ import STATE_DIRECTORY, arguments
-    from clusterd.qnetd.local_client import SOCKET
 
     parser = arguments()
     commands = next(action.choices for action in parser._actions if isinstance(action, argparse._SubParsersAction))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterd.client.errors import (
+from clusterd.control.client_errors import (
     ClientError,
     ConfigRefused,
     Conflict,

@@ -12,16 +12,16 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from importlib import import_module
 
+from clusterd.auth.credentials import Authority, Peer
 from clusterd.compat.fencing import FencingPrograms
 from clusterd.compat.ipc.connection import Connection
 from clusterd.compat.service import Client, Credentials, EventObserver, IpcService, RingObserver
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
 from clusterd.control.log_kinds import Topic
 from clusterd.control.reserved_names import is_own_group, is_reserved_group
 from clusterd.control.responses.programs import Programs
 from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
-from clusterd.server.connections.credentials import Authority, Peer
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from quorum.events import Verdict
 from transport.core import Log

@@ -33,6 +33,19 @@ KEPT_EVENTS: Final = 200
 MAX_BATCH: Final = 8 << 20
 """Maximum total size in bytes of the files read in one request."""
 
+JOIN_VERSION = 1
+"""Version of the protocol between a joining host and the cluster."""
+
+JOIN_DEADLINE = 60.0
+"""Seconds within which an admitted host must get its vote."""
+
+ARBITER = 0
+"""The id that stands for the arbiter among the nodes' ids in a lab's cuts."""
+
+OWN_ADDRESS = "the address belongs to this node"
+"""The reason of a member that would connect to itself. Its arbiter would fail together with it."""
+UNKNOWN_NAME = "the name cannot be resolved"
+
 EXIT_STATUS: Final[dict[str, int]] = {
     "FAILED": 1,
     "USAGE": 2,

@@ -36,8 +36,8 @@ from cfs.log.disk_requests import (
 )
 from cfs.node_status.service import EntryLogged, ValueChanged
 from clusterd import __version__, build
-from clusterd.admin.undo.unfinished_join import UnfinishedJoin
 from clusterd.auth import web_users
+from clusterd.auth.credentials import read_authority
 from clusterd.compat.ipc.server import IpcServer
 from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
@@ -46,7 +46,7 @@ from clusterd.control.errors import ConfigRefused
 from clusterd.control.log_kinds import LogKind
 from clusterd.control.responses.files import Quarantined
 from clusterd.control.responses.status import Cut, Verification
-from clusterd.daemon import local_mode
+from clusterd.daemon import local_mode, state_files
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.config_loader import ConfigLoader
 from clusterd.daemon.device import ArbiterConnection
@@ -54,6 +54,7 @@ from clusterd.daemon.event_log import EventLog
 from clusterd.daemon.local_mode import LocalMode
 from clusterd.daemon.periodic import PeriodicTasks
 from clusterd.daemon.quarantine_reader import QuarantineReader
+from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import change_votes
 from clusterd.health import running_version
@@ -66,10 +67,10 @@ from clusterd.node.build import SavedNode, build_node
 from clusterd.node.events import GroupRoom, LeaseUpdate, NodeEvent
 from clusterd.node.restored_snapshot import SnapshotRestored
 from clusterd.node.stop_request import StopRequested
-from clusterd.reconfig import key_files, removed_nodes
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, LoadedConfig, SelfRemoved
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import AddressesChanged, TrialEnded, TrialStarted
+from clusterd.records import key_files, removed_nodes
 from clusterd.server.admission import guesses, known_addresses
 from clusterd.server.admission.admission import Admission
 from clusterd.server.admission.arbiter_check import ArbiterCheck
@@ -81,18 +82,16 @@ from clusterd.server.admission.network import MemberMeasurement
 from clusterd.server.admission.node_adapter import NodeCluster, status_values
 from clusterd.server.admission.password_check import PasswordCheck
 from clusterd.server.admission.used_codes import UsedCodes
-from clusterd.server.connections.credentials import read_authority
 from clusterd.server.connections.server import ControlServer
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from clusterd.server.handlers.operations import OPERATIONS
 from clusterd.server.handlers.record import Record
 from clusterd.server.handlers.status import NodeViews
 from clusterd.state import cluster_log_file
-from clusterd.state import files as statefiles
 from clusterd.state.cluster_log_file import ClusterLogFile
 from clusterd.state.damage import ENDED_SESSIONS, KNOWN_ADDRESSES, USED_CODES, mark_lost_store, save_copies
-from clusterd.state.files import StateFiles
 from clusterd.state.node_paths import NodePaths
+from clusterd.state.unfinished_join import UnfinishedJoin
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, StartTls
 from quorum.io import statefile
 from quorum.votequorum import SaveState, Verdict
@@ -204,7 +203,7 @@ class Daemon:
             self._keyring = key_files.restore_keyring(
                 self._files.key, read_state_file(options.state / key_files.NAME, self._log)
             )
-            remembered = statefiles.read_state(options.state, image, self._log)
+            remembered = state_files.read_state(options.state, image, self._log)
             save_copies(options.state, self._files.identity, self._keyring, self._log)
         else:
             local_mode.check_store(image, local, config, self._store.root)
@@ -302,10 +301,8 @@ class Daemon:
         def encode_addresses() -> bytes:
             if not options.lab:
                 return interfaces.encode_usable()
-            from clusterd.lab.addresses import encode_lab_addresses
-
             config = node.active_config.config
-            return encode_lab_addresses(min(config.transport.nodes[config.me].addresses.items())[1])
+            return interfaces.encode_lab_addresses(min(config.transport.nodes[config.me].addresses.items())[1])
 
         values = status_values(loop, node, publish, self._log)
         self._measuring = MemberMeasurement(values, self.backend.network)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from clusterd.control.codes import ARBITER
 from clusterd.control.responses.status import Cut
-from clusterd.lab.layout import ARBITER
 from transport.ids import LinkId, NodeId
 from transport.io.udp import Cut as Way
 from transport.link.links import Resolve

@@ -17,20 +17,20 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from clusterd.admin.processes.program import module_command, module_environment
-from clusterd.admin.undo.unfinished_join import UnfinishedJoin
-from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, from_wire
 from clusterd.config.schema import ClusterConfig
+from clusterd.control.client_errors import ClientError, Failed, OutcomeUnknown, from_wire
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
 from clusterd.health.problems import backup_problem, certificate_problem, disk_problem
 from clusterd.host import daily_backup, kernel
 from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
+from clusterd.host.program import module_command, module_environment
 from clusterd.paths import AUTHORITY
 from clusterd.server.admission.admission import CHECK_INTERVAL, Admission
 from clusterd.server.admission.device_votes import DeviceVotes
 from clusterd.server.handlers.own_certificate_check import OwnCertificateCheck
+from clusterd.state.unfinished_join import UnfinishedJoin
 from transport.core import Log
 from transport.errors import ClusterError
 from transport.io.failures import log_failure

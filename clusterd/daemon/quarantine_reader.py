@@ -15,10 +15,10 @@ from functools import partial
 from typing import Any, cast
 
 from cfs.errors import NoSuchEntry
-from clusterd.admin.processes.program import module_command, module_environment
 from clusterd.control.responses.files import Quarantined
 from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
+from clusterd.host.program import module_command, module_environment
 from transport.errors import Refused, TooLarge
 
 TIMEOUT = 30.0

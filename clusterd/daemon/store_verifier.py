@@ -16,10 +16,10 @@ from pathlib import Path
 
 from cfs.io import files
 from cfs.replica import Replica
-from clusterd.admin.processes.program import module_command, module_environment
 from clusterd.control.responses.status import Verification
 from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
+from clusterd.host.program import module_command, module_environment
 from transport.core import Log
 from transport.errors import Refused
 from transport.io.failures import log_failure

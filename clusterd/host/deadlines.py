@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
-from clusterd.client.errors import ClientError, OutcomeUnknown, Timeout
+from clusterd.control.client_errors import ClientError, OutcomeUnknown, Timeout
 
 PROGRAM_TIMEOUT = 60.0
 """Seconds for a program that usually ends at once."""

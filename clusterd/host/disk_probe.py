@@ -25,7 +25,7 @@ def time_writes(directory: Path, count: int) -> list[float]:
 
     Leaves no file behind. Raises Failed.
     """
-    from clusterd.client.errors import Failed
+    from clusterd.control.client_errors import Failed
 
     done = _run_probe(directory, count)
     if done is None:
@@ -37,7 +37,7 @@ def time_writes(directory: Path, count: int) -> list[float]:
 
 def require_response(directory: Path) -> None:
     """Raise Timeout if the disk of a directory hangs. Other failures are left to the write that follows."""
-    from clusterd.client.errors import Timeout
+    from clusterd.control.client_errors import Timeout
 
     if _run_probe(directory, 1) is None:
         raise Timeout(f"{directory}: the disk did not respond within {TIMEOUT:g} s; nothing was changed", _HINT)
@@ -45,7 +45,7 @@ def require_response(directory: Path) -> None:
 
 def _run_probe(directory: Path, count: int) -> CompletedProcess[str] | None:
     """Run `main` in another process. Return None if it has not ended within TIMEOUT."""
-    from clusterd.client.errors import Timeout
+    from clusterd.control.client_errors import Timeout
     from clusterd.host.deadlines import run_command
 
     # -I: root must not import anything from its working directory.

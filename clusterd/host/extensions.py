@@ -17,17 +17,14 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from importlib.machinery import PathFinder
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from clusterd.control.codes import OTHER_PROBLEM
-
 if TYPE_CHECKING:
-    from clusterd.client import AsyncClient, Client
     from clusterd.control.responses.status import Problem, Status, StatusValue
 
 _PREFIX = "clusterd."
@@ -62,50 +59,6 @@ def load(reference: str) -> Any:
 
 def load_all(group: str) -> dict[str, Any]:
     return {name: load(reference) for name, reference in entry_points(group).items()}
-
-
-def full_status(client: Client) -> Status:
-    """Return the daemon's status, with the problems of all extensions that this user may see."""
-    from clusterd.client import ClientError
-
-    status = _with_codes(client.status())
-    for source in load_all("problems").values():
-        with suppress(ClientError):
-            if values := client.values(source.key)["values"]:
-                vmlist = client.special(".vmlist")["text"]
-                files = client.files(paths)["files"] if (paths := source.files(status, vmlist)) else []
-                _add_problems(status, source.find(status, values, _texts(vmlist, files)))
-    return status
-
-
-async def read_full_status(client: AsyncClient) -> Status:
-    """Return the same as `full_status`."""
-    from clusterd.client import ClientError
-
-    status = _with_codes(await client.status())
-    for source in load_all("problems").values():
-        with suppress(ClientError):
-            if values := (await client.values(source.key))["values"]:
-                vmlist = (await client.special(".vmlist"))["text"]
-                files = (await client.files(paths))["files"] if (paths := source.files(status, vmlist)) else []
-                _add_problems(status, source.find(status, values, _texts(vmlist, files)))
-    return status
-
-
-def _texts(vmlist: str, files: Iterable[Any]) -> dict[str, str]:
-    return {".vmlist": vmlist} | {one["path"]: one["data"].decode(errors="replace") for one in files}
-
-
-def _with_codes(status: Status) -> Status:
-    """Complete the problems of a daemon of version 0.3, which reports neither their codes nor their times."""
-    for one in status.get("problems", ()):
-        one.setdefault("code", OTHER_PROBLEM)
-        one.setdefault("since", status["time"])
-    return status
-
-
-def _add_problems(status: Status, found: list[Problem]) -> None:
-    status["problems"] = sorted([*status.get("problems", ()), *found], key=lambda one: one["severity"] != "error")
 
 
 @cache

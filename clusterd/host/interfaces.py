@@ -12,12 +12,9 @@ import socket
 import struct
 import sys
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-from clusterd.client.errors import NotFound
-
-if TYPE_CHECKING:
-    from clusterd.client import Client
+from transport.ids import MAX_LINKS
 
 ADDRESSES = "clusterd/addresses"
 """The status value in which each node publishes its addresses."""
@@ -101,14 +98,6 @@ def encode_addresses(addresses: Iterable[InterfaceAddress]) -> bytes:
     return json.dumps(rows, separators=(",", ":")).encode()
 
 
-def published_addresses(client: Client, node: str) -> list[InterfaceAddress]:
-    """Return the addresses that a node has published; an empty list if there are none or their format is unknown."""
-    try:
-        return decode_published(client.value(ADDRESSES, node)["data"])
-    except NotFound:
-        return []
-
-
 def decode_published(data: bytes) -> list[InterfaceAddress]:
     """Decode a node's status value ADDRESSES. Return an empty list if its format is unknown."""
     try:
@@ -148,3 +137,15 @@ def _attributes(data: bytes) -> dict[int, bytes]:
         found[kind] = data[_ATTRIBUTE.size : size]
         data = data[size + 3 & ~3 :]
     return found
+
+
+def encode_lab_addresses(address: str) -> bytes:
+    """Encode the addresses that a lab's node publishes instead of its host's: one for each possible link.
+
+    address: its address on link 0. If this is a real address, the node publishes those of its host.
+    """
+    parts = address.split(".")
+    if parts[0] != "127" or len(parts) != 4:
+        return encode_usable()
+    _, base, _, node = parts
+    return encode_addresses(InterfaceAddress(f"lab{k}", f"127.{base}.{k}.{node}", 24) for k in range(MAX_LINKS))

@@ -6,23 +6,17 @@ key away, because a removed node must lose its access to all hosts.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import pwd
 import re
 from collections.abc import Iterable
 from pathlib import Path
 
-from clusterd.client.aio import AsyncClient
-from clusterd.client.errors import ClientError
-from transport.core import Log
 from transport.io.files import write_durably
 
 KNOWN_HOSTS, AUTHORIZED_KEYS = "priv/known_hosts", "priv/authorized_keys"
 SERVER = Path("/etc/ssh")
 HEADER = "# Written by `clusterctl updatecerts --ssh`. A key that leaves /etc/pve/priv is removed here too.\n"
-SETTLE = 2.0
-"""Seconds for which a key must be missing. An editor may empty a file for a moment."""
 _KEY = r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60} (?:[A-Za-z0-9+/]{4}){4,1000}(?:[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)?"
 _LINES = {
     AUTHORIZED_KEYS: re.compile(rf"({_KEY})(?: .*)?", re.ASCII),
@@ -73,34 +67,3 @@ def withdraw(source: str, text: str) -> int:
     if len(kept) < len(copied):
         write_copy(source, kept)
     return len(copied) - len(kept)
-
-
-async def follow(socket: str, log: Log) -> None:
-    """Withdraw keys whenever they have left the tree, until the task is cancelled. socket: the daemon's."""
-    problem = ""
-    while True:
-        try:
-            async with AsyncClient(socket, name="clusterd-mount") as cluster:
-                revision = (await cluster.ls())["revision"]
-                await _compare(cluster, log)
-                async for change in cluster.watch("priv", revision, reconnect=False):
-                    if not change["path"].startswith("priv/lock"):
-                        await _compare(cluster, log)
-        except OSError as error:
-            if str(error) != problem:
-                log.warning(f"cannot remove old SSH keys: {(problem := str(error))}")
-        except ClientError:  # the daemon is restarting, for example
-            pass
-        await asyncio.sleep(SETTLE)
-
-
-async def _compare(cluster: AsyncClient, log: Log) -> None:
-    async def read(source: str) -> str:
-        return b"".join(file["data"] for file in (await cluster.files([source]))["files"]).decode(errors="replace")
-
-    for source, path in list_copies().items():
-        copied = await asyncio.to_thread(read_copy, source)
-        if copied and copied.keys() - plain_keys(source, await read(source)).keys():
-            await asyncio.sleep(SETTLE)
-            if count := await asyncio.to_thread(withdraw, source, await read(source)):
-                log.info(f"removed keys from {path} that are no longer in {source}: {count}")

@@ -15,10 +15,11 @@ from collections.abc import Collection
 from typing import Any
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoDaemon, UsageError
+from clusterd.control.codes import ARBITER
 from clusterd.host import extensions, kernel
 from clusterd.lab import cuts, files, layout, process, waiting
 from clusterd.lab.addresses import listen_for_browsers, reserve_base
-from clusterd.lab.layout import ARBITER, Lab, describe
+from clusterd.lab.layout import Lab, describe
 from clusterd.lab.waiting import Progress
 
 KILL_AFTER = 5.0  # seconds that `lab down` gives nodes to leave cleanly

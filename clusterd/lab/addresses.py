@@ -11,8 +11,7 @@ from collections.abc import Iterator
 
 from clusterd.client.errors import Conflict, Failed
 from clusterd.config.defaults import WEB_PORT
-from clusterd.host.interfaces import InterfaceAddress, encode_addresses, encode_usable
-from transport.ids import FIRST_PORT, MAX_LINKS
+from transport.ids import FIRST_PORT
 
 FIRST_BASE, LAST_BASE = 77, 254
 
@@ -62,15 +61,3 @@ def listen_for_browsers(address: str) -> socket.socket:
         return socket.create_server((address, WEB_PORT))
     except OSError:
         return socket.create_server((address, 0))
-
-
-def encode_lab_addresses(address: str) -> bytes:
-    """Encode the addresses that a lab's node publishes instead of its host's: one for each possible link.
-
-    address: its address on link 0. If this is a real address, the node publishes those of its host.
-    """
-    parts = address.split(".")
-    if parts[0] != "127" or len(parts) != 4:
-        return encode_usable()
-    _, base, _, node = parts
-    return encode_addresses(InterfaceAddress(f"lab{k}", f"127.{base}.{k}.{node}", 24) for k in range(MAX_LINKS))

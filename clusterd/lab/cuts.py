@@ -11,8 +11,9 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, cast
 
 from clusterd.client import Client, Failed, NoDaemon, NotFound, UsageError
+from clusterd.control.codes import ARBITER
 from clusterd.lab import layout, process
-from clusterd.lab.layout import ARBITER, Lab
+from clusterd.lab.layout import Lab
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Cut

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 
 from clusterd.client.errors import UsageError
-from clusterd.lab.layout import ARBITER, Lab
+from clusterd.control.codes import ARBITER
+from clusterd.lab.layout import Lab
 from transport.ids import FIRST_PORT
 
 AUTHKEY_BYTES = 128

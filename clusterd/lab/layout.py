@@ -25,11 +25,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from clusterd.client.errors import Denied, Failed, NotFound, Timeout, UsageError
+from clusterd.control.codes import ARBITER
 
 MAX_NAME = 32
 DEFAULT = "default"  # the lab used without --lab
-ARBITER = 0
-"""The id that stands for the arbiter among the nodes' ids."""
 _ARBITER_HOST = 99
 """The last number of the arbiter's address, which no node has."""
 

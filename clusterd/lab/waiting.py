@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from clusterd.client import Client, ClientError, ConfigRefused, Failed, NoDaemon, Timeout
 from clusterd.control import sockets
-from clusterd.control.codes import EXIT_STATUS
+from clusterd.control.codes import ARBITER, EXIT_STATUS
 from clusterd.lab import cuts, layout, process
-from clusterd.lab.layout import ARBITER, Lab, describe
+from clusterd.lab.layout import Lab, describe
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status

@@ -21,10 +21,10 @@ import uvloop
 
 from clusterd import __version__
 from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host import proxmox, ssh_copies
+from clusterd.host import proxmox
 from clusterd.host.log import add_level_option, configure_logging
 from clusterd.host.systemd import Notifier
-from clusterd.mount import mounting
+from clusterd.mount import mounting, ssh_withdrawal
 from clusterd.mount.callers import Callers
 from clusterd.mount.daemon_client import DaemonClient
 from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Timer
@@ -101,7 +101,7 @@ class Mount:
             self._log.info(f"mounted at {place}")
             self._notify.ready(f"mounted at {place}")
             if place == DEFAULT_MOUNT and self._options.socket == DEFAULT_SOCKET and os.geteuid() == 0:
-                self._withdrawing = log_failure(loop.create_task(ssh_copies.follow(DEFAULT_SOCKET, self._log)))
+                self._withdrawing = log_failure(loop.create_task(ssh_withdrawal.follow(DEFAULT_SOCKET, self._log)))
             await self._stopping.wait()
             self._notify.stopping("unmounting")
             try:

@@ -7,7 +7,7 @@ import contextlib
 import threading
 from collections.abc import Collection, Iterator, Mapping
 
-from clusterd.client import ClientError
+from clusterd.control.client_errors import ClientError
 
 MAX_SECONDS = 60.0
 """Maximum time, in seconds, for which requests are answered."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from clusterd.client.errors import Failed
+from clusterd.control.client_errors import Failed
 from clusterd.host import interfaces
 from clusterd.host.sockets import port_owner
 from clusterd.netcheck.probing import Probing, encode_heard, encode_result

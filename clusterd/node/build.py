@@ -13,9 +13,9 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ActiveConfig, LoadConfig, LoadedConfig
 from clusterd.reconfig.context import NodeContext
-from clusterd.reconfig.prepared import PreparedChanges
-from clusterd.reconfig.removed_nodes import RemovedNodes
-from clusterd.reconfig.trial_record import NOTHING, TrialRecord
+from clusterd.records.prepared import PreparedChanges
+from clusterd.records.removed_nodes import RemovedNodes
+from clusterd.records.trial_record import NOTHING, TrialRecord
 from quorum.options import QuorumOptions
 from quorum.votequorum import SavedState, Votequorum
 from transport.core import Entropy, Log

@@ -11,7 +11,7 @@ from clusterd.node.stop_request import StopRequested
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import AddressesChanged, TrialEnded, TrialStarted
-from clusterd.reconfig.removed_nodes import RemovalsChanged
+from clusterd.records.removed_nodes import RemovalsChanged
 from quorum.device.client_events import ShellRequest
 from quorum.events import SaveState, Verdict
 from transport.errors import ClusterError

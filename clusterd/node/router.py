@@ -28,10 +28,10 @@ from clusterd.node.tolerance import TolerancePredictor
 from clusterd.reconfig.active_config import ConfigApplied
 from clusterd.reconfig.catchup import FIRST_BYTE as HANDOVER
 from clusterd.reconfig.context import NodeContext
-from clusterd.reconfig.prepared import PreparedChanges
-from clusterd.reconfig.removed_nodes import RemovedNodes
 from clusterd.reconfig.service import ReconfigService
-from clusterd.reconfig.trial_record import TrialRecord
+from clusterd.records.prepared import PreparedChanges
+from clusterd.records.removed_nodes import RemovedNodes
+from clusterd.records.trial_record import TrialRecord
 from quorum.reasons import refusal_reason
 from quorum.votequorum import Verdict
 from transport.endpoint import ReportedEvent

@@ -11,9 +11,9 @@ import sys
 from pathlib import Path
 
 from clusterd import __version__
+from clusterd.host.local_arbiter import SOCKET
 from clusterd.host.log import add_level_option, configure_logging
 from clusterd.qnetd.commands import add_commands, run
-from clusterd.qnetd.local_client import SOCKET
 from quorum.device.types import DEFAULT_PORT
 
 STATE_DIRECTORY = "/var/lib/clusterd-qnetd"

@@ -1,4 +1,4 @@
-"""The commands of clusterd-qnetd, such as `invite`. They send requests to the running service (local_client.py)."""
+"""The commands of clusterd-qnetd, such as `invite`. They call the service (clusterd/host/local_arbiter.py)."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from clusterd.admin.names import duration
 from clusterd.auth import tokens
-from clusterd.client.errors import ClientError, Failed, UsageError
+from clusterd.control.client_errors import ClientError, Failed, UsageError
+from clusterd.health import arbiter_text
 from clusterd.host.interfaces import list_addresses
-from clusterd.qnetd import status_text
-from clusterd.qnetd.local_client import ask
+from clusterd.host.local_arbiter import ask
+from clusterd.text import parse_duration
 from quorum.device.types import DEFAULT_PORT
 
 
@@ -67,7 +67,7 @@ def run(options: argparse.Namespace) -> int:
 
 def _lifetime(text: str) -> float:
     try:
-        seconds = duration(text)
+        seconds = parse_duration(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
     if seconds > tokens.MAX_TTL:
@@ -100,7 +100,7 @@ def own_address() -> str:
 
 def status(options: argparse.Namespace) -> Result:
     answer = ask(options.socket, "status")
-    return Result(answer, status_text.render(answer))
+    return Result(answer, arbiter_text.render(answer))
 
 
 def forget(options: argparse.Namespace) -> Result:

@@ -10,7 +10,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from clusterd.client.errors import Failed, UsageError
+from clusterd.control.client_errors import Failed, UsageError
 from clusterd.qnetd import state
 from transport.io import spare_files
 from transport.io.failures import log_child_failure

@@ -1,4 +1,4 @@
-"""Answers the commands of this host, such as `clusterd-qnetd invite` (local_client.py).
+"""Answers the commands of this host, such as `clusterd-qnetd invite` (clusterd/host/local_arbiter.py).
 
 Every local user may read the status, over a few connections at a time. All other requests are for root and the
 arbiter's own user.
@@ -16,8 +16,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from clusterd.client.errors import ClientError, Denied, LimitExceeded, UsageError
 from clusterd.control import sockets
+from clusterd.control.client_errors import ClientError, Denied, LimitExceeded, UsageError
 from clusterd.qnetd.server import ArbiterServer
 from clusterd.qnetd.status import describe
 

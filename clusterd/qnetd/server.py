@@ -9,7 +9,7 @@ import time
 from collections.abc import Coroutine
 from typing import Any
 
-from clusterd.client.errors import ClientError, Denied
+from clusterd.control.client_errors import ClientError, Denied
 from clusterd.qnetd.connection import Connection
 from clusterd.qnetd.limits import Strangers
 from clusterd.qnetd.registry import Registry

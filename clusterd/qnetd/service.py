@@ -10,7 +10,7 @@ import socket
 from pathlib import Path
 from typing import Any
 
-from clusterd.client.errors import Failed
+from clusterd.control.client_errors import Failed
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
 from clusterd.qnetd.identity import load_identity

@@ -22,7 +22,7 @@ from clusterd.config.reload import (
 from clusterd.config.schema import ClusterConfig, NodeSelector, NotListed, load_config
 from clusterd.control.errors import ConfigRefused
 from clusterd.reconfig.agreement import ChangeKind
-from clusterd.reconfig.key_files import new_secret
+from clusterd.records.key_files import new_secret
 from quorum.options import QuorumOptions
 from transport.config import NodeConfig
 from transport.core import Entropy, Log

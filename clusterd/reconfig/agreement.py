@@ -32,8 +32,8 @@ from clusterd.control.errors import ConfigRefused
 from clusterd.reconfig import member_report
 from clusterd.reconfig.in_doubt import InDoubtChanges
 from clusterd.reconfig.member_report import MemberReport
-from clusterd.reconfig.prepared import MAX_TEXT, NAME, PreparedChange, PreparedChanges
-from clusterd.reconfig.trial_record import TrialState
+from clusterd.records.prepared import MAX_TEXT, NAME, PreparedChange, PreparedChanges
+from clusterd.records.trial_record import TrialState
 from transport.codec import Reader, Writer
 from transport.config import DEFAULT_TOKEN
 from transport.core import Entropy, Log, earliest

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
-from clusterd.reconfig.prepared import MAX_TEXT
+from clusterd.records.prepared import MAX_TEXT
 from transport.codec import Reader, Writer
 from transport.errors import WireError
 from transport.ids import NodeId

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
 from clusterd.reconfig.agreement import ChangeConcluded
-from clusterd.reconfig.removed_nodes import RemovalsChanged
+from clusterd.records.removed_nodes import RemovalsChanged
 from transport.events import Persist
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from clusterd.reconfig.member_report import MemberReport, next_proposer, was_refused
-from clusterd.reconfig.prepared import MAX_HELD, PreparedChange, PreparedChanges
+from clusterd.records.prepared import MAX_HELD, PreparedChange, PreparedChanges
 from transport.core import Log
 from transport.ids import NodeId
 

@@ -17,7 +17,7 @@ from collections import deque
 
 from clusterd.reconfig.active_config import ActiveConfig, KeysChanged
 from clusterd.reconfig.agreement import Agreement, ChangeConcluded, ChangeKind
-from clusterd.reconfig.removed_nodes import RemovedNodes
+from clusterd.records.removed_nodes import RemovedNodes
 from transport.core import earliest
 from transport.errors import Refused
 from transport.security.keyring import MAX_GENERATION_JUMP

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from cfs.limits import LEVEL
-from clusterd.reconfig.prepared import PreparedChange
-from clusterd.reconfig.trial_record import TrialState
+from clusterd.records.prepared import PreparedChange
+from clusterd.records.trial_record import TrialState
 from transport.codec import Reader, Writer
 from transport.ids import NodeId
 

@@ -20,12 +20,12 @@ from clusterd.reconfig.context import NodeContext
 from clusterd.reconfig.drain import Drain
 from clusterd.reconfig.events import ReconfigEvent
 from clusterd.reconfig.key_rotation import KeyRotation
-from clusterd.reconfig.prepared import PreparedChanges
-from clusterd.reconfig.removed_nodes import RemovalsChanged, RemovedNode, RemovedNodes
 from clusterd.reconfig.tree_copy import TreeCopy
 from clusterd.reconfig.trial import KINDS as TRIALS
 from clusterd.reconfig.trial_coordinator import TrialCoordinator
-from clusterd.reconfig.trial_record import TrialRecord
+from clusterd.records.prepared import PreparedChanges
+from clusterd.records.removed_nodes import RemovalsChanged, RemovedNode, RemovedNodes
+from clusterd.records.trial_record import TrialRecord
 from transport.config import NodeConfig
 from transport.core import earliest
 from transport.errors import ClusterError

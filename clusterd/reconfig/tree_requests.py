@@ -14,7 +14,7 @@ from cfs.tree.operations import Flag, Kind, Operation
 from cfs.tree.outcome_errors import outcome_error
 from cfs.tree.state import TreeState
 from clusterd.control.errors import ConfigRefused
-from clusterd.reconfig.prepared import MAX_TEXT
+from clusterd.records.prepared import MAX_TEXT
 
 PATH = "corosync.conf"
 KEPT_FROM = 2

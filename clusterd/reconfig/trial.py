@@ -28,8 +28,8 @@ from collections import deque
 from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, replace
 
-from clusterd.reconfig.prepared import MAX_TEXT
-from clusterd.reconfig.trial_record import NAME, NOTHING, TrialRecord, TrialState, read_members
+from clusterd.records.prepared import MAX_TEXT
+from clusterd.records.trial_record import NAME, NOTHING, TrialRecord, TrialState, read_members
 from transport.codec import Reader, Writer
 from transport.core import earliest
 from transport.errors import WireError

@@ -19,7 +19,7 @@ from clusterd.reconfig.context import NodeContext
 from clusterd.reconfig.events import AddressesChanged, ReconfigEvent, TrialEnded, TrialStarted
 from clusterd.reconfig.member_report import MemberReport
 from clusterd.reconfig.trial import STEADY, ChangeKept, Path, SwitchLinks, Trial
-from clusterd.reconfig.trial_record import TrialRecord, TrialState
+from clusterd.records.trial_record import TrialRecord, TrialState
 from transport.config import TransportConfig
 from transport.errors import Refused
 from transport.events import Persist

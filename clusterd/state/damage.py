@@ -4,7 +4,7 @@ Every file has a verified second copy in the state directory:
 
     a state file      its spare (transport/io/spare_files.py)
     corosync.conf     the last configuration (last_config.py)
-    authkey           the keyring (clusterd/reconfig/key_files.py)
+    authkey           the keyring (clusterd/records/key_files.py)
     identity.key      its spare
 
 The daemon restores a file from its copy when it starts. Two repairs need an operator, and the daemon does not start
@@ -27,7 +27,7 @@ from cfs.io import generations
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
-from clusterd.reconfig import key_files, prepared, removed_nodes, trial_record
+from clusterd.records import key_files, prepared, removed_nodes, trial_record
 from clusterd.state import last_config
 from clusterd.state.config_files import NodeFiles, key_paths, read_config
 from quorum.events import SavedState

@@ -10,7 +10,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
-from clusterd.reconfig.prepared import MAX_TEXT
+from clusterd.records.prepared import MAX_TEXT
 from transport.checksum import strip_checksum
 from transport.codec import Reader, Writer
 from transport.core import Log

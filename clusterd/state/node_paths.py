@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from clusterd.client import Denied
 from clusterd.config.defaults import CONFIG_FILE, STATE_DIRECTORY
+from clusterd.control.client_errors import Denied
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
 from transport.io.files import write_durably

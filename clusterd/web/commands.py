@@ -17,11 +17,11 @@ from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakValueDictionary
 
-from clusterd.admin.processes.program import module_command, module_environment
 from clusterd.auth.sessions import Ticket
 from clusterd.client import Failed, LimitExceeded, NotFound, UsageError
 from clusterd.client.errors import from_wire
 from clusterd.control.codes import EXIT_STATUS
+from clusterd.host.program import module_command, module_environment
 from transport.io.failures import log_child_failure
 
 MAX_RUNNING = 4

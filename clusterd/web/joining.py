@@ -25,9 +25,9 @@ from starlette.routing import Route
 from cfs.limits import LEVEL
 from clusterd import __version__
 from clusterd.client import AsyncClient, ClientError, UsageError
+from clusterd.control.codes import JOIN_VERSION
 from clusterd.control.errors import first_problem
 from clusterd.control.requests import Join, JoinBack, JoinCheck, JoinMeasure
-from clusterd.server.admission.checks import JOIN_VERSION
 from clusterd.web.requests import address_of, read_body
 
 NAMES_LIFETIME = 1.0

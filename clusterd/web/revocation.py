@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 import time
 
+from clusterd.auth.credentials import CHECK_INTERVAL
 from clusterd.auth.sessions import LIFETIME, Ticket
 from clusterd.client import AsyncClient, ClientError, Denied
-from clusterd.server.connections.session import CHECK_INTERVAL
 
 
 async def wait_until_revoked(path: str, credential: str, permission: str, patience: float | None = None) -> bool:

@@ -22,11 +22,11 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from clusterd.admin.processes.program import module_command, module_environment
 from clusterd.client import ConfigRefused, Failed
 from clusterd.control import sockets
 from clusterd.host.children import NOBODY
 from clusterd.host.process_stat import read_stat
+from clusterd.host.program import module_command, module_environment
 from guests.config.machine import Machine
 from guests.config.storage import Volume
 from guests.qemu import command_line

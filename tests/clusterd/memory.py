@@ -15,10 +15,10 @@ from clusterd.node.events import NodeEvent
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ConfigApplied, LoadedConfig
 from clusterd.reconfig.events import AddressesChanged
-from clusterd.reconfig.key_files import FIRST_GENERATION
-from clusterd.reconfig.prepared import PreparedChanges
-from clusterd.reconfig.removed_nodes import RemovedNodes
-from clusterd.reconfig.trial_record import NOTHING, TrialRecord
+from clusterd.records.key_files import FIRST_GENERATION
+from clusterd.records.prepared import PreparedChanges
+from clusterd.records.removed_nodes import RemovedNodes
+from clusterd.records.trial_record import NOTHING, TrialRecord
 from transport.core import SilentLog
 from transport.events import Persist
 from transport.link.links import Resolve

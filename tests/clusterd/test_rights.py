@@ -21,6 +21,7 @@ import pytest
 from starlette.routing import Route
 
 from cfs.tree.permissions import is_reserved
+from clusterd.auth.credentials import Authority, Peer
 from clusterd.client import AsyncClient
 from clusterd.compat.pve2 import service as pve2
 from clusterd.compat.service import Credentials
@@ -29,7 +30,6 @@ from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease
 from clusterd.mount import filesystem
 from clusterd.mount.ownership import Ownership
 from clusterd.server.connections import connection
-from clusterd.server.connections.credentials import Authority, Peer
 from clusterd.web.changes import Changes
 from clusterd.web.routes import all_routes
 from tests.clusterd.compat.pve2 import test_service as pmxcfs

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from clusterd.compat.programs import CompatServices
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
 from clusterd.node.events import NodeEvent
 from tests.clusterd.compat.corosync.cmap import requests as cmap
 from tests.clusterd.compat.corosync.cmap.requests import request

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clusterd.reconfig.agreement import Agreement, ApplyChange, ChangeKind
-from clusterd.reconfig.prepared import PreparedChanges, decode
+from clusterd.records.prepared import PreparedChanges, decode
 from tests.fuzz.draws import Draws
 from tests.fuzz.mutation import changed
 from transport.codec import Writer

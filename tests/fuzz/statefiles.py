@@ -17,7 +17,7 @@ from pathlib import Path
 from cfs.io import generations
 from cfs.io.discarded import FOLDER, DiscardedItem, list_discarded, write_description
 from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage
-from clusterd.reconfig import key_files, prepared, removed_nodes
+from clusterd.records import key_files, prepared, removed_nodes
 from quorum.events import SavedState
 from quorum.io import statefile
 from quorum.options import MAX_VOTES

@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin.full_status import full_status
 from clusterd.cli.main import main
 from clusterd.client import ClientError
-from clusterd.host.extensions import full_status
 from guests.cluster import reports
 from guests.config.counter import counter_disk
 from guests.config.guest_file import format_keys, guest_path

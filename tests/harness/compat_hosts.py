@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
 from tests.harness.arbitrated import create_cluster
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until

@@ -244,7 +244,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "the-group-is-not-asked-for",
-        "clusterd/server/connections/credentials.py",
+        "clusterd/auth/credentials.py",
         "            if gid == peer.gid or gid in peer.groups:\n",
         "            if gid in (None, peer.gid) or gid in peer.groups:\n",
         "X3",

@@ -15,8 +15,8 @@ from cfs.tree.operations import ID_BYTES, Kind, Operation
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.node.node import Node
-from clusterd.reconfig.removed_nodes import NAME as REMOVALS
 from clusterd.reconfig.tree_requests import PATH, find_request
+from clusterd.records.removed_nodes import NAME as REMOVALS
 from tests.sim import actions
 from tests.sim.actions import ELSEWHERE, Action
 from tests.sim.build import AUTHKEY, CONFIG, FOREIGN, KEYRING, MOVED, SharedSetup

@@ -14,22 +14,14 @@ from clusterd.config.schema import NodeSelector, load_config
 from clusterd.host.resolver import resolve_nodes
 from clusterd.node.build import SavedNode, build_node
 from clusterd.node.node import Node
-from clusterd.reconfig import (
-    key_files as keystore,
-)
-from clusterd.reconfig import (
-    prepared as promises,
-)
-from clusterd.reconfig import (
-    removed_nodes as removals,
-)
-from clusterd.reconfig import (
-    trial_record as trialfile,
-)
 from clusterd.reconfig.active_config import LoadedConfig
-from clusterd.reconfig.prepared import PreparedChanges
-from clusterd.reconfig.removed_nodes import NAME as REMOVALS
-from clusterd.reconfig.removed_nodes import RemovedNodes
+from clusterd.records import key_files as keystore
+from clusterd.records import prepared as promises
+from clusterd.records import removed_nodes as removals
+from clusterd.records import trial_record as trialfile
+from clusterd.records.prepared import PreparedChanges
+from clusterd.records.removed_nodes import NAME as REMOVALS
+from clusterd.records.removed_nodes import RemovedNodes
 from quorum.events import SavedState
 from tests.sim.config_text import Draft
 from tests.sim.network import address_of

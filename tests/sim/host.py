@@ -17,7 +17,7 @@ from clusterd.node.events import LeaseUpdate
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
 from clusterd.reconfig.events import AddressesChanged
-from clusterd.reconfig.removed_nodes import RemovalsChanged
+from clusterd.records.removed_nodes import RemovalsChanged
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, StartTls
 from quorum.events import SavedState, SaveState, Verdict
 from tests.sim.arbiter.shell import DeviceShell

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from clusterd.reconfig import key_files
 from clusterd.reconfig.active_config import ActiveConfig, ConfigApplied, KeysChanged
-from clusterd.reconfig.removed_nodes import NAME as REMOVALS
-from clusterd.reconfig.removed_nodes import RemovalsChanged
-from clusterd.reconfig.trial_record import NAME as TRIAL
+from clusterd.records import key_files
+from clusterd.records.removed_nodes import NAME as REMOVALS
+from clusterd.records.removed_nodes import RemovalsChanged
+from clusterd.records.trial_record import NAME as TRIAL
 from quorum.events import SaveState
 from tests.sim.build import AUTHKEY, CONFIG, KEYRING, QUORUM_FILE
 from tests.sim.storage import Storage

@@ -22,8 +22,8 @@ from cfs.log.disk_requests import (
 )
 from cfs.log.durability import STALL_TIMEOUT
 from cfs.log.records import DataSet, EpochKind, EpochRecord, LogRecord, RecordKind
-from clusterd.reconfig.prepared import NAME as PROMISES
-from clusterd.reconfig.trial_record import NAME as TRIAL
+from clusterd.records.prepared import NAME as PROMISES
+from clusterd.records.trial_record import NAME as TRIAL
 from tests.sim.clock import Clock
 from tests.sim.disk import SimDisk
 from tests.sim.generation import Generation

@@ -32,7 +32,6 @@ from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep, Started
 from clusterd.admin.undo import guard
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.client import Conflict, Denied, Failed
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
@@ -40,6 +39,7 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.version import increment_version
 from clusterd.host import disk_probe, resolver
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from quorum.device.types import DEFAULT_PORT
 from transport.errors import BadArgument

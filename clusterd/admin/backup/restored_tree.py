@@ -20,8 +20,16 @@ from clusterd.auth import rate_limit, tokens, web_users
 from clusterd.client import Failed
 from clusterd.config import held_guests
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS
-from clusterd.paths import AUTHORITY, AUTHORITY_KEY, CONFIGURATION, RENAMING, certificate_path, key_path
-from clusterd.server.admission.admission import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.paths import (
+    AUTHORITY,
+    AUTHORITY_KEY,
+    CONFIGURATION,
+    JOINING_FOLDER,
+    LEAVING_FOLDER,
+    RENAMING,
+    certificate_path,
+    key_path,
+)
 from quorum.device import credentials
 from quorum.device.credentials import DeviceCredentials
 from transport.errors import BadArgument

@@ -16,8 +16,8 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
-from clusterd.admin import certificate_renewal
 from clusterd.client import Client
+from clusterd.jobs import certificate_renewal
 
 _CONTEXT = b"clusterd backup\n"
 """Precedes the signed data. No certificate starts like this, so neither signature can pass for the other."""

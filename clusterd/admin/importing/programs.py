@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from clusterd.admin.processes import detached, replaced_units, service
-from clusterd.admin.processes.program import module_command
 from clusterd.client import Failed
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
 from clusterd.host.process_stat import start_time
+from clusterd.host.program import module_command
 from clusterd.state.node_paths import NodePaths
 
 _STOP_PATIENCE = 180.0

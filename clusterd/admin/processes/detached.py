@@ -16,10 +16,10 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from clusterd.admin.processes.program import module_environment
 from clusterd.client import Failed
 from clusterd.host import kernel
 from clusterd.host.process_stat import start_time
+from clusterd.host.program import module_environment
 from clusterd.state.node_paths import NodePaths
 
 STOP_PATIENCE = 15.0

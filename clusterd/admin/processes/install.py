@@ -18,11 +18,11 @@ from pathlib import Path
 import clusterd
 from clusterd.admin.processes import replaced_units
 from clusterd.admin.processes.service import ReportStep, has_systemd, systemctl
+from clusterd.auth.credentials import WEB_USER
 from clusterd.client import Failed, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import extensions
 from clusterd.host.deadlines import run_command
-from clusterd.server.connections.credentials import WEB_USER
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE, USER, node_paths, require_root
 
 _OWN_PROGRAMS = ("clusterctl", "clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall", "pvecm")

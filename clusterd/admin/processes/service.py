@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from clusterd.admin.processes import detached, mount_point, replaced_units
-from clusterd.admin.processes.program import module_command
+from clusterd.auth.credentials import WEB_USER, peer_of
 from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.control import sockets
 from clusterd.host import proxmox
 from clusterd.host.deadlines import systemctl as systemctl
 from clusterd.host.process_stat import read_stat
-from clusterd.server.connections.credentials import WEB_USER, peer_of
+from clusterd.host.program import module_command
 from clusterd.state.node_paths import NodePaths
 
 ReportStep = Callable[[str], None]

@@ -1,1 +1,1 @@
-"""Rolls back an interrupted join and restores the previous files."""
+"""Rolls back a command that was interrupted. The files of a join are in clusterd/state/file_swap.py."""

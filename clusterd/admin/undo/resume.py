@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from clusterd.admin import create
 from clusterd.admin.processes import service
-from clusterd.admin.undo.file_swap import FileSwap
-from clusterd.admin.undo.unfinished_join import has_vote, quarantine_reason
 from clusterd.client import Client, Failed
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
+from clusterd.state.unfinished_join import has_vote, quarantine_reason
 
 _LOCK_TIMEOUT = 30.0
 """Seconds to wait for another command or its guardian to release the lock."""

@@ -24,7 +24,8 @@ def corosync_credentials(
 
     Without either, create a request, print the next steps and return None.
     """
-    from clusterd.admin import certificates, corosync_certificates
+    from clusterd.admin import corosync_certificates
+    from clusterd.auth import certificates
 
     if context["certificate"]:
         return corosync_certificates.read_credentials(context["certificate"], cluster)

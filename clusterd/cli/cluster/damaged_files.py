@@ -9,7 +9,6 @@ from pathlib import Path
 from cfs.io.generations import StoreBusy
 from clusterd.admin.importing import programs, progress
 from clusterd.admin.processes import service
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.cli.context import CommandContext
 from clusterd.cli.hints import adapt_commands
 from clusterd.cli.output import printable
@@ -21,6 +20,7 @@ from clusterd.lab import actions, layout, waiting
 from clusterd.state import damage
 from clusterd.state.config_files import NodeFiles
 from clusterd.state.damage import Damage
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import node_paths
 
 CONFIRMED = 0

@@ -69,7 +69,7 @@ def uninstall(context: CommandContext) -> int:
 def start(context: CommandContext) -> int:
     from clusterd.admin import create
     from clusterd.admin.processes import service
-    from clusterd.admin.undo import unfinished_join
+    from clusterd.state import unfinished_join
 
     where, steps = checked_paths(context), Steps(context)
     node = context.stopped_node()

@@ -93,7 +93,8 @@ def _fingerprint(context: CommandContext) -> str:
     A certificate that is due for renewal is renewed first, so that the fingerprint does not change seconds later.
     Renewal can be due, for example, after a node has left.
     """
-    from clusterd.admin import certificate_renewal, certificates
+    from clusterd.auth import certificates
+    from clusterd.jobs import certificate_renewal
 
     with context.client() as client:
         with contextlib.suppress(NoQuorum, Denied):  # users without access to private keys may also invite hosts
@@ -140,7 +141,7 @@ def add(context: CommandContext) -> int:
     from clusterd.admin.https_client import HttpsClient, find_port
     from clusterd.admin.processes import service
     from clusterd.admin.undo import resume
-    from clusterd.admin.undo.file_swap import FileSwap
+    from clusterd.state.file_swap import FileSwap
     from clusterd.state.node_paths import node_paths
 
     where = node_paths(context["config"], context["state"], context.socket())
@@ -307,7 +308,8 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
 
 
 def certificates(context: CommandContext) -> int:
-    from clusterd.admin import authority_clients, certificate_renewal, create, quorum_device, ssh_keys
+    from clusterd.admin import authority_clients, create, quorum_device, ssh_keys
+    from clusterd.jobs import certificate_renewal
 
     dry_run, warnings = bool(context["dry-run"]), list[str]()
     if context["ssh"]:

@@ -389,7 +389,7 @@ def _resolve(address: str) -> str:
 
 def _published_addresses(client: Client, node: Node) -> list[InterfaceAddress]:
     """Return the addresses that a node has published. If it has just started, wait until it does."""
-    from clusterd.host.interfaces import published_addresses
+    from clusterd.admin.addresses import published_addresses
 
     deadline = time.monotonic() + _PUBLISHED_WITHIN
     while not (found := published_addresses(client, node["name"])) and node["online"] and time.monotonic() < deadline:

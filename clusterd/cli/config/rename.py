@@ -50,8 +50,9 @@ def _rename_cluster(context: CommandContext) -> int:
 
 def _rename_node(context: CommandContext, wanted: str, new: str) -> int:
     """Change the name in the configuration, then move the files. If interrupted, the command can be run again."""
-    from clusterd.admin import certificate_renewal, leave
+    from clusterd.admin import leave
     from clusterd.config import amend
+    from clusterd.jobs import certificate_renewal
 
     steps = Steps(context)
     answer: dict[str, Any] = {"dry_run": bool(context["dry-run"])}

@@ -89,8 +89,9 @@ def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, fl
     """
     import datetime as dt
 
-    from clusterd.admin import arbiter_enrollment, certificates
+    from clusterd.admin import arbiter_enrollment
     from clusterd.admin.quorum_device import read_credentials
+    from clusterd.auth import certificates
 
     assert facts.status is not None
     with facts.client() as client:

@@ -56,7 +56,7 @@ def trust_store(facts: NodeFacts) -> Finding | None:
 
 
 def _has_authority(path: Path, authority: bytes, cluster: str) -> bool:
-    from clusterd.admin.certificates import is_authority_of
+    from clusterd.auth.certificates import is_authority_of
 
     with suppress(OSError):
         blocks = re.findall(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", path.read_bytes())
@@ -67,9 +67,9 @@ def _has_authority(path: Path, authority: bytes, cluster: str) -> bool:
 def _check(client: Client) -> Finding:
     import datetime as dt
 
-    from clusterd.admin.certificate_renewal import read_certificates
-    from clusterd.admin.certificates import RENEW_DAYS, days_left, is_signed_by, names_of
+    from clusterd.auth.certificates import RENEW_DAYS, days_left, is_signed_by, names_of
     from clusterd.host.own_certificate import covers
+    from clusterd.jobs.certificate_renewal import read_certificates
     from clusterd.paths import own_certificate_path
 
     found, _ = read_certificates(client)

@@ -10,12 +10,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from clusterd.admin.full_status import full_status
 from clusterd.cli.context import CommandContext, is_missing
 from clusterd.cli.hints import hint_for
 from clusterd.client.errors import ClientError, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
-from clusterd.host.extensions import full_status
 
 if TYPE_CHECKING:
     from clusterd.client import Client

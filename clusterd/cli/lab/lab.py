@@ -9,6 +9,7 @@ from typing import Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import command_name, write
 from clusterd.client import Client, ClientError
+from clusterd.control.codes import ARBITER
 from clusterd.lab import actions, layout, waiting
 from clusterd.lab.layout import Lab
 
@@ -55,14 +56,14 @@ def _set_up_arbiter(lab: Lab, progress: waiting.Progress) -> None:
     """Let the lab's arbiter vote for its cluster, unless it already does."""
     from clusterd.admin import quorum_device
     from clusterd.admin.active_config import load_active_config
-    from clusterd.qnetd.local_client import ask
+    from clusterd.host.local_arbiter import ask
 
     with Client(lab.socket(1), name="lab") as client:
         if client.qdevice()["qdevice"] is not None:
             return
         progress("waiting for the arbiter to vote")
         config, arbiter = load_active_config(client, 1), quorum_device.Arbiter(lab.arbiter_address)
-        token = ask(lab.socket(layout.ARBITER), "invite", ttl=60.0)["token"]
+        token = ask(lab.socket(ARBITER), "invite", ttl=60.0)["token"]
         credentials = quorum_device.enroll(client, arbiter, config, token)
         quorum_device.set_up(client, arbiter, credentials, progress, progress)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from clusterd.cli.command import Argument, Command, Option, number, setup_rule
+from clusterd.text import parse_duration
 
 LINKS = tuple(
     Option(
@@ -61,7 +62,7 @@ COMMANDS = (
         "cluster.join:token",
         "create a one-time token for adding a host",
         options=(
-            Option("ttl", "lifetime, such as 2h or 1d; default: 10m", "TIME", convert=setup_rule("duration")),
+            Option("ttl", "lifetime, such as 2h or 1d; default: 10m", "TIME", convert=parse_duration),
             DRY_RUN,
         ),
         notes="On the new host, run `clusterctl add ADDR`, where ADDR is this node's address,\n"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 
 from clusterd.cli.context import CommandContext
-from clusterd.qnetd.local_client import SOCKET, NoArbiter, ask
-from clusterd.qnetd.status_text import render
+from clusterd.health.arbiter_text import render
+from clusterd.host.local_arbiter import SOCKET, NoArbiter, ask
 
 
 def status(context: CommandContext) -> int:

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.compat.listener.socket_names import find_holder
-from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.control.compat_services import SERVICES
 from clusterd.health.problems import warning
+from clusterd.host.socket_names import find_holder
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

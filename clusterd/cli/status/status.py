@@ -7,12 +7,12 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from clusterd.admin.full_status import full_status
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error, printable
 from clusterd.client import Client, Missed, NoDaemon, Timeout
 from clusterd.client.protocol import DEFAULT_TIMEOUT
 from clusterd.control.codes import EXIT_STATUS, KEPT_EVENTS
-from clusterd.host.extensions import full_status
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Event, Quorum

@@ -16,11 +16,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from clusterd.auth.credentials import peer_of
 from clusterd.compat.ipc.connection import Connection
 from clusterd.compat.ipc.handover import FILES, MAX_SIZE, Answer, Kind, Request, private_socket
 from clusterd.compat.programs import CompatServices, Refusal
 from clusterd.control import sockets
-from clusterd.server.connections.credentials import peer_of
 from clusterd.server.connections.time_budget import TimeBudget
 from transport.core import Log
 from transport.errors import Refused, WireError

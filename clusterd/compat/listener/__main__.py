@@ -27,12 +27,12 @@ from clusterd import __version__
 from clusterd.compat.listener import config_copy, restart_flag
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.handshake import Acceptor
+from clusterd.compat.listener.rrd_files import RrdFiles, installed_layout
 from clusterd.compat.listener.shared_files import SharedFiles
-from clusterd.compat.listener.socket_names import NameTaken
-from clusterd.compat.pve2.rrd_files import RrdFiles, installed_layout
-from clusterd.compat.table import SERVICES
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.control.compat_services import SERVICES
 from clusterd.host.log import add_level_option, configure_logging
+from clusterd.host.socket_names import NameTaken
 from clusterd.host.systemd import Notifier
 from transport.core import Log
 

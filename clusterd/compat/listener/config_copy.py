@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import Path
 
 from clusterd.client.aio import AsyncClient
-from clusterd.client.errors import ClientError
+from clusterd.control.client_errors import ClientError
 from transport.core import Log
 from transport.io.files import read_if_present, write_durably
 

@@ -17,8 +17,8 @@ from clusterd.compat.ipc.handover import Answer, Kind, Request
 from clusterd.compat.ipc.ring_files import ring_names
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.shared_files import SharedFiles
-from clusterd.compat.listener.socket_names import listen
 from clusterd.compat.service import Credentials
+from clusterd.host.socket_names import listen
 from transport.core import Log
 
 _REQUEST = struct.Struct("=i4xi4xI4x")  # id, size, largest message

@@ -25,12 +25,12 @@ from cfs.node_status.service import NODE_IP_KEY
 from cfs.node_status.values import MAX_VALUE
 from cfs.tree.paths import normalize
 from cfs.tree.permissions import Caller, may_read
+from clusterd.auth.credentials import Peer
 from clusterd.compat.ipc.messages import REQUEST_HEADER, RESPONSE_HEADER, request_id, response
 from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
 from clusterd.control.requests import MAX_ENTRIES
 from clusterd.host import proxmox
-from clusterd.server.connections.credentials import Peer
 from clusterd.server.handlers.node_values import RESERVED
 from clusterd.server.handlers.record import tag_of_note
 from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge

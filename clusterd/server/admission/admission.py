@@ -36,9 +36,11 @@ from clusterd.config import amend, device_section
 from clusterd.config.amend import NodeEntry
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig
+from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.requests import JoiningHost, Part
 from clusterd.control.responses.cluster import JoinCheck, Joined, TakenBack
 from clusterd.control.responses.network import ProbeRow, Probes, ProbeTarget
+from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import checks
 from clusterd.server.admission.checks import Problem
 from clusterd.server.admission.join_password import JoinPassword
@@ -50,14 +52,6 @@ from transport.core import Log
 from transport.errors import ClusterError, NoQuorum, OutcomeUnknown, Refused
 from transport.ids import NodeId
 
-JOINING_FOLDER = "priv/joining"
-LEAVING_FOLDER = "priv/leaving"
-"""Contains a JSON file NAME with {"node", "by"} for each leaving node.
-
-Another member uses the file to log the departure, because a leaving node's own log entries are lost.
-"""
-JOIN_DEADLINE = 60.0
-"""Seconds within which an admitted host must get its vote."""
 CHECK_INTERVAL = 5.0
 """Seconds between checks for hosts that have missed JOIN_DEADLINE."""
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from cfs.node_status.service import ValueChanged
+from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.control.requests import DeviceCheck
 from clusterd.control.responses.device import ArbiterPath
 from clusterd.host import resolver
@@ -19,9 +20,6 @@ ASK, ANSWER = "clusterd/arbiter-check", "clusterd/arbiter-checked"
 """Names of the status values. They contain {"id", "host", "port"} and {"id", "round_trip_s", "reason"}."""
 TIMEOUT = 3.0
 """Seconds within which a connection must be established."""
-OWN_ADDRESS = "the address belongs to this node"
-"""The reason of a member that would connect to itself. Its arbiter would fail together with it."""
-UNKNOWN_NAME = "the name cannot be resolved"
 
 
 class ArbiterCheck:

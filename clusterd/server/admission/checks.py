@@ -14,8 +14,6 @@ from clusterd.control.requests import JoiningHost
 from transport.config import NodeConfig
 from transport.ids import MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
 
-JOIN_VERSION = 1
-"""Version of the protocol between a joining host and the cluster."""
 DEVICE_LEVEL = 3
 """The lowest store level (cfs/limits.py) of clusterd versions that support quorum devices."""
 CLOCK_WARNING, CLOCK_LIMIT = 1.0, 30.0

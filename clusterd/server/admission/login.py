@@ -13,6 +13,7 @@ from typing import Protocol
 
 from cfs.node_status.service import ValueChanged
 from clusterd.auth import totp, web_users
+from clusterd.auth.credentials import WebUser
 from clusterd.auth.password import no_password
 from clusterd.auth.sessions import LIFETIME, MAX_AGE, Ticket, issue_ticket, start_of
 from clusterd.auth.web_users import ADMIN, ApiToken
@@ -22,7 +23,6 @@ from clusterd.server.admission import own_factor, session_keys
 from clusterd.server.admission.ended_sessions import EndedSessions
 from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
 from clusterd.server.admission.session_keys import SessionKeys
-from clusterd.server.connections.credentials import WebUser
 from transport.errors import Refused
 
 LINK_LIFETIME = 600.0

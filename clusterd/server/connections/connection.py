@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeGuard, cast
 
 from pydantic import ValidationError
 
+from clusterd.auth.credentials import CHECK_INTERVAL, Peer, peer_of
 from clusterd.control import errors, frames
 from clusterd.control.codes import PROTOCOL
 from clusterd.control.operation import HandledOperation
 from clusterd.control.requests import Lease, Request
 from clusterd.control.responses.status import SocketCounts
 from clusterd.server.connections.client_requests import ClientRequests
-from clusterd.server.connections.credentials import Peer, peer_of
 from clusterd.server.connections.recording import OnAnswer
-from clusterd.server.connections.session import CHECK_INTERVAL, ENDING_SESSIONS, Session
+from clusterd.server.connections.session import ENDING_SESSIONS, Session
 from clusterd.server.connections.subscriptions import Subscription
 from clusterd.server.connections.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
+from clusterd.auth.credentials import Peer
 from clusterd.control.operation import Operation
 from clusterd.control.requests import Request
-from clusterd.server.connections.credentials import Peer
 
 OnAnswer = Callable[[Mapping[str, Any]], None]
 """Called once with the response to a request, or with an empty one if the client has stopped waiting for it."""

@@ -15,11 +15,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from clusterd.auth.credentials import Authority, Peer, WebUsers
 from clusterd.control import sockets
 from clusterd.control.operation import HandledOperation, Permission
 from clusterd.control.responses.status import SocketCounts
 from clusterd.server.connections.connection import Connection, Node
-from clusterd.server.connections.credentials import Authority, Peer, WebUsers
 from clusterd.server.connections.recording import Recorder
 from clusterd.server.connections.time_budget import READERS_REST, TimeBudget
 from transport.core import Log

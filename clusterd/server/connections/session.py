@@ -6,12 +6,10 @@ for a short time, because its command has further steps, such as replacing the c
 
 from __future__ import annotations
 
+from clusterd.auth.credentials import WebUser, WebUsers
 from clusterd.control.operations import CONFIGURE, KEY_ROTATE
-from clusterd.server.connections.credentials import WebUser, WebUsers
 from transport.errors import ClusterError
 
-CHECK_INTERVAL = 2.0
-"""Seconds between two checks of a session that has an open stream, a pending request or a terminal."""
 ENDING_SESSIONS = frozenset({CONFIGURE.name, KEY_ROTATE.name})
 """The operations that can end all sessions."""
 

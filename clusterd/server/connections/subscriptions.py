@@ -12,8 +12,8 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
+from clusterd.auth.credentials import Peer
 from clusterd.control.responses.status import SocketCounts
-from clusterd.server.connections.credentials import Peer
 
 Cancel = Callable[[], None]
 """Ends a subscription. May be called repeatedly and at any time, even while an event is being pushed."""

@@ -16,10 +16,10 @@ from functools import partial
 from typing import Any
 
 from cfs.node_status.log_shares import NOTE
+from clusterd.auth.credentials import Authority, Peer
 from clusterd.control import requests as ask
 from clusterd.control.log_kinds import TOPIC_TAGS, Topic, is_daemon_tag
 from clusterd.control.operation import Operation
-from clusterd.server.connections.credentials import Authority, Peer
 from clusterd.server.connections.recording import OnAnswer
 from clusterd.server.handlers import actions
 from clusterd.server.handlers.allowance import Allowance

@@ -14,6 +14,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
+from clusterd.admin.full_status import read_full_status
 from clusterd.client import AsyncClient, ClientError
 from clusterd.host import extensions
 from clusterd.host.tls import certificate_end
@@ -40,7 +41,7 @@ def routes(callers: Callers) -> list[Route]:
 
 
 async def _own(_: Request, cluster: AsyncClient) -> Response:
-    status = await extensions.read_full_status(cluster)
+    status = await read_full_status(cluster)
     metrics = cluster_metrics(status, await cluster.links(), await _certificate_end(cluster, status["node"]["name"]))
     for read_added in _ADDED:
         with suppress(ClientError):  # the node's own metrics matter most while its files cannot be read

@@ -19,16 +19,17 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypedDict
 
-from clusterd.admin import addresses, certificates, create
+from clusterd.admin import addresses, create
 from clusterd.admin.processes.detached import service_environment
-from clusterd.admin.processes.program import module_command
+from clusterd.auth import certificates
+from clusterd.auth.credentials import WEB_USER
 from clusterd.client import Client, ClientError, Failed, UsageError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.firewall.blocked_ports import find_blocked_ports
 from clusterd.host import interfaces, proxmox
+from clusterd.host.program import module_command
 from clusterd.host.sockets import listen
-from clusterd.server.connections.credentials import WEB_USER
 from clusterd.state.node_paths import require_root
 from clusterd.web.new_host.host_requests import Create, Join
 from clusterd.web.new_host.setup_requests import IDLE, SetupRequests

@@ -19,7 +19,7 @@ from clusterd.client import AsyncClient, ClientError, NotFound, UsageError
 from clusterd.client.protocol import WRITE_TIMEOUT
 from clusterd.control.codes import CHANGE_TIMEOUT
 from clusterd.control.responses.status import Status
-from clusterd.reconfig.tree_requests import PATH as CONFIG_PATH
+from clusterd.paths import CONFIGURATION
 from clusterd.web.file_text import data_of, ending_of, text_of
 from clusterd.web.requests import MAX_REPEATED
 from clusterd.web.saving import Attempt, Draft, save
@@ -48,7 +48,7 @@ class FileEditor:
             request.state.upload = upload
             draft, problem = _draft_of(request, upload)
             if problem is None:
-                limit = CHANGE_TIMEOUT if draft.path == CONFIG_PATH else WRITE_TIMEOUT
+                limit = CHANGE_TIMEOUT if draft.path == CONFIGURATION else WRITE_TIMEOUT
                 attempt = await save(cluster, draft, timeout=limit)
             else:
                 attempt = Attempt(False, draft, problem)
@@ -140,6 +140,6 @@ def _form(request: Request, draft: Draft, ending: str, attempt: Attempt | None =
         "ending": ending or "lf",
         "attempt": attempt,
         "changed": False,
-        "is_config": draft.path == CONFIG_PATH,
+        "is_config": draft.path == CONFIGURATION,
         "command": fs_command("edit", draft.path) if draft.path else "clusterctl fs edit PATH",
     }

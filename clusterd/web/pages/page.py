@@ -14,10 +14,10 @@ from urllib.parse import quote
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
+from clusterd.admin.full_status import read_full_status
 from clusterd.auth.sessions import Ticket
 from clusterd.client import AsyncClient, ClientError, Denied
 from clusterd.control.responses.status import Status
-from clusterd.host.extensions import read_full_status
 from clusterd.web.callers import COOKIE, Callers, start_session
 from clusterd.web.joining import HTTP_STATUS
 from clusterd.web.pages.login import local_path

@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from clusterd.admin import join
-from clusterd.server.admission.checks import JOIN_VERSION
+from clusterd.control.codes import JOIN_VERSION
 
 
 class Clock:

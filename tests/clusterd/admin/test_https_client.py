@@ -16,14 +16,14 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import certificates, https_client
+from clusterd.admin import https_client
 from clusterd.admin.https_client import HttpsClient, check_reachable, find_port, trust_fingerprint
 from clusterd.admin.join_info import JoinInfo
-from clusterd.auth import tokens
+from clusterd.auth import certificates, tokens
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Denied, Failed, UsageError
+from clusterd.control.codes import JOIN_VERSION
 from clusterd.host import proxmox
-from clusterd.server.admission.checks import JOIN_VERSION
 
 NOW = dt.datetime.now(dt.UTC)
 AUTHORITY = certificates.create_authority("prod", NOW)

@@ -14,19 +14,20 @@ from typing import Any
 import pytest
 
 from cfs.limits import LEVEL
-from clusterd.admin import certificate_renewal, join, join_info
+from clusterd.admin import join, join_info
 from clusterd.admin.join import JoinAttempt, JoinRequest
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes.service import Started
 from clusterd.admin.undo import guard
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.client import ConfigRefused, Conflict, Denied, Failed, NoDaemon, NotFound, OutcomeUnknown
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
+from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
-from clusterd.server.admission.admission import JOIN_DEADLINE, JOINING_FOLDER
-from clusterd.server.admission.checks import JOIN_VERSION
+from clusterd.jobs import certificate_renewal
+from clusterd.paths import JOINING_FOLDER
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.config.samples import BASE, config_of, node, nodelist
 

@@ -4,6 +4,7 @@ import pytest
 
 from clusterd.admin import names
 from clusterd.admin.names import LinkAddress
+from clusterd.text import parse_duration
 
 
 @pytest.mark.parametrize("text", ["a", "A1", "prod-central", "1", "a--b", "x" * 15])
@@ -55,7 +56,7 @@ def test_errors_in_link_addresses(text: str, reason: str):
 
 def test_durations():
     """A duration without a unit is in seconds."""
-    assert [names.duration(text) for text in ("90", "90s", "10m", "2h", "1d")] == [90, 90, 600, 7200, 86400]
+    assert [parse_duration(text) for text in ("90", "90s", "10m", "2h", "1d")] == [90, 90, 600, 7200, 86400]
     for text in ("", "0", "-1", "1w", "1.5h"):
         with pytest.raises(ValueError, match="expected a duration"):
-            names.duration(text)
+            parse_duration(text)

@@ -20,11 +20,11 @@ from clusterd.admin.backup.archive import Backup
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
 from clusterd.admin.undo import guard
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.client import Conflict, Failed
 from clusterd.config import authkey
 from clusterd.host import disk_probe, interfaces, resolver
 from clusterd.mount.mirror import File
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from quorum.device.credentials import FORMER_PATH, PATH
 from tests.clusterd.admin.test_backup import CONFIG, LIMITS, file

@@ -11,9 +11,9 @@ from clusterd.admin import create, join
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import Started
 from clusterd.admin.undo import guard
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.client import OutcomeUnknown
 from clusterd.config.schema import ClusterConfig
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.config.samples import config_of, three
 

@@ -9,13 +9,14 @@ from typing import Any, cast
 import pytest
 
 from clusterd.admin import join
+from clusterd.admin.addresses import published_addresses
 from clusterd.host import interfaces, resolver
 from tests.clusterd.config.samples import config_of, three
 
 
 def published(value: Any) -> list[interfaces.InterfaceAddress]:
     client = SimpleNamespace(value=lambda key, node: {"data": json.dumps(value).encode()})
-    return interfaces.published_addresses(cast(Any, client), "hp2")
+    return published_addresses(cast(Any, client), "hp2")
 
 
 def test_the_addresses_of_another_node():

@@ -273,7 +273,7 @@ def test_group_without_command_prints_help(ctl: Ctl, line: str):
 
 def test_client_has_all_error_codes():
     """The client and the daemon have separate tables of error codes, which must match."""
-    from clusterd.client import errors as client_errors
+    from clusterd.control import client_errors
     from clusterd.control.codes import EXIT_STATUS
 
     kinds = [kind for kind in vars(client_errors).values() if isinstance(kind, type)]

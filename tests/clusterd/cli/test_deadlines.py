@@ -22,7 +22,7 @@ from clusterd.cli.pvecm.__main__ import main as pvecm
 from clusterd.cli.specs.pvecm import COMMANDS as PVECM
 from clusterd.client import Client, NoDaemon, Timeout
 from clusterd.control import frames, sockets
-from clusterd.qnetd import local_client
+from clusterd.host import local_arbiter as local_client
 from clusterd.qnetd.__main__ import main as qnetd
 from guests.cli.qm import COMMANDS as QM
 from tests.clusterd.admin.test_https_client import PAIRS

@@ -14,7 +14,6 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.admin import certificate_renewal
 from clusterd.admin.processes import service
 from clusterd.auth.password import password_file
 from clusterd.cli.context import CommandContext
@@ -24,11 +23,12 @@ from clusterd.cli.doctor.run import CHECKS
 from clusterd.client import NotFound
 from clusterd.config import authkey
 from clusterd.host import disk_probe, sockets
+from clusterd.jobs import certificate_renewal
 from clusterd.mount import mounting
-from tests.clusterd.admin.test_certificates import made
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG, FakeBackend
+from tests.clusterd.jobs.test_certificate_renewal import made
 from transport.io.files import write_durably
 
 OPTIONS = {"json": False, "node": None, "lab": None, "socket": "/nowhere"}

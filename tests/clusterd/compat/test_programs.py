@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from clusterd.compat import table
 from clusterd.compat.programs import CompatServices, Refusal
 from clusterd.compat.service import Credentials
+from clusterd.control import compat_services as table
 from clusterd.node.events import NodeEvent
 from quorum.events import Verdict
 from tests.transport.security.world import ListLog

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from clusterd.host.interfaces import decode_published
-from clusterd.lab.addresses import encode_lab_addresses
+from clusterd.host.interfaces import decode_published, encode_lab_addresses
 
 
 def test_lab_nodes_share_a_network_for_each_possible_link():

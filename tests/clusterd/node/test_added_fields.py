@@ -14,10 +14,11 @@ import pytest
 from cfs.node_status import messages as status
 from cfs.replication import messages as store
 from clusterd.node import channels
-from clusterd.reconfig import key_files, member_report, prepared, removed_nodes, trial_record
-from clusterd.reconfig.prepared import PreparedChange, PreparedChanges
-from clusterd.reconfig.removed_nodes import RemovedNode, RemovedNodes
-from clusterd.reconfig.trial_record import TrialRecord, TrialState
+from clusterd.reconfig import member_report
+from clusterd.records import key_files, prepared, removed_nodes, trial_record
+from clusterd.records.prepared import PreparedChange, PreparedChanges
+from clusterd.records.removed_nodes import RemovedNode, RemovedNodes
+from clusterd.records.trial_record import TrialRecord, TrialState
 from clusterd.state import last_config
 from quorum import messages as quorum
 from quorum.io import statefile

@@ -9,7 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from clusterd.admin.certificates import create_request
+from clusterd.auth.certificates import create_request
 from clusterd.auth.tokens import MAX_TTL, new_token
 from clusterd.qnetd import certificates
 from clusterd.qnetd.enrollment import MAX_TOKENS, EnrolledCluster, Tokens, key_digest

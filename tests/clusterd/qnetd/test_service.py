@@ -13,9 +13,9 @@ import pytest
 
 from clusterd.admin.arbiter_enrollment import enroll
 from clusterd.client import ClientError, Denied, NotFound
+from clusterd.health.arbiter_text import render
 from clusterd.qnetd.connection import MAX_UNSENT
 from clusterd.qnetd.limits import MAX_STRANGERS
-from clusterd.qnetd.status_text import render
 from quorum.device.frames import encode_frame
 from quorum.device.types import Algorithm, TieBreaker
 from quorum.device.wire import Kind, Message, encode

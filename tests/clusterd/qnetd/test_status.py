@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import re
 
+from clusterd.health.arbiter_text import render
 from clusterd.qnetd.enrollment import EnrolledCluster
 from clusterd.qnetd.status import describe
-from clusterd.qnetd.status_text import render
 from quorum.device.status import ArbiterStatus, ClusterStatus, MemberStatus
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote
 from transport.ids import RingId

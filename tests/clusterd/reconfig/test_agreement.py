@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from clusterd.control.errors import ConfigRefused
 from clusterd.reconfig.agreement import Agreement, ApplyChange, ChangeConcluded, ChangeKind, ExclusionTimes, ReformRing
-from clusterd.reconfig.prepared import PreparedChanges
+from clusterd.records.prepared import PreparedChanges
 from tests.transport.security.world import ListLog
 from transport.codec import Writer
 from transport.core import SilentLog

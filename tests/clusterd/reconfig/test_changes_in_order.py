@@ -2,7 +2,7 @@
 
 from clusterd.node.channels import CONFIG
 from clusterd.reconfig.agreement import Agreement, ChangeKind
-from clusterd.reconfig.prepared import PreparedChanges
+from clusterd.records.prepared import PreparedChanges
 from tests.clusterd.memory import MemoryCluster, config_text, seeded_entropy
 from transport.core import SilentLog
 from transport.events import Delivery

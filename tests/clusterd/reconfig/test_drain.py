@@ -6,8 +6,9 @@ import pytest
 
 from cfs.events import Outcome
 from cfs.tree.operations import Kind, Operation
-from clusterd.reconfig import drain, prepared
+from clusterd.reconfig import drain
 from clusterd.reconfig.active_config import ConfigApplied, SelfRemoved
+from clusterd.records import prepared
 from tests.clusterd.memory import MemoryCluster, config_text
 from transport.errors import NoQuorum
 

@@ -1,11 +1,11 @@
-"""The records of removed nodes across restarts (clusterd/reconfig/removed_nodes.py), and the key rotation after a
+"""The records of removed nodes across restarts (clusterd/records/removed_nodes.py), and the key rotation after a
 removal (clusterd/reconfig/key_rotation.py)."""
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clusterd.reconfig.removed_nodes import RemovalsChanged, RemovedNode, RemovedNodes, decode
+from clusterd.records.removed_nodes import RemovalsChanged, RemovedNode, RemovedNodes, decode
 from tests.clusterd.memory import MemoryCluster, config_text, private_key
 from transport.errors import WireError
 from transport.security.key_exchange import RemovalNotice

@@ -9,8 +9,8 @@ from cfs.tree.operations import Flag, Kind, Operation
 from cfs.tree.state import TreeState
 from clusterd.control.errors import ConfigRefused
 from clusterd.reconfig import tree_requests
-from clusterd.reconfig.prepared import MAX_TEXT
 from clusterd.reconfig.tree_requests import KEPT_FROM, PATH, ConfigRequest, may_change_config
+from clusterd.records.prepared import MAX_TEXT
 from tests.cfs.building import mkdir, mv, op, put, rm, run, tree
 
 NEW = f"{PATH}.new"

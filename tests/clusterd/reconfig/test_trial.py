@@ -20,7 +20,7 @@ from clusterd.reconfig.trial import (
     SwitchLinks,
     Trial,
 )
-from clusterd.reconfig.trial_record import NOTHING, TrialRecord, TrialState, decode
+from clusterd.records.trial_record import NOTHING, TrialRecord, TrialState, decode
 from transport.errors import WireError
 from transport.events import Persist
 from transport.service import Multicast

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from clusterd.config.version import equal_except_version, with_version
-from clusterd.reconfig import prepared
 from clusterd.reconfig.active_config import ConfigApplied
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded, TrialStarted
-from clusterd.reconfig.trial_record import NAME, TrialState, decode
+from clusterd.records import prepared
+from clusterd.records.trial_record import NAME, TrialState, decode
 from tests.clusterd.arbitrated import ArbitratedCluster, device_section
 from tests.clusterd.memory import MemoryCluster, config_text
 from transport.errors import Refused

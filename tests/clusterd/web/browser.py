@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from starlette.testclient import TestClient
 
+from clusterd.auth.credentials import WebUser
 from clusterd.client import AsyncClient
-from clusterd.server.connections.credentials import WebUser
 from clusterd.web.app import make_app
 from clusterd.web.callers import COOKIE
 from clusterd.web.changes import Changes

@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
-from clusterd.admin import certificates
 from clusterd.admin.https_client import HttpsClient, trust_fingerprint
+from clusterd.auth import certificates
 from clusterd.web import entrance, limits
 from clusterd.web.tls import Identity, report_unraisable
 from tests.clusterd.web.test_limits import exchange, served

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from clusterd.admin import certificates
+from clusterd.auth import certificates
 from clusterd.auth.tokens import token_path
 from clusterd.client import Client
 from clusterd.web import invitations

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import certificates
+from clusterd.auth import certificates
 from clusterd.client import Client
 from clusterd.host.tls import certificate_end
 from clusterd.web.metrics.exposition import gauge, write_metrics

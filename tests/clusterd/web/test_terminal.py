@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 from starlette.websockets import WebSocketDisconnect
 
-from clusterd.admin.certificates import create_authority, create_node_certificate
+from clusterd.auth.certificates import create_authority, create_node_certificate
+from clusterd.auth.credentials import WebUser
 from clusterd.client import Client
 from clusterd.host.tls import load_certificate
-from clusterd.server.connections.credentials import WebUser
 from clusterd.web.terminal import relay as terminal
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import ORIGIN, Browser, FakeUsers

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import certificates
-from clusterd.admin.certificates import CertificatePair
+from clusterd.auth import certificates
+from clusterd.auth.certificates import CertificatePair
 from clusterd.client import Failed
 from clusterd.web.tls import Identity
 

@@ -18,9 +18,9 @@ from typing import Any
 
 STEPS = (
     ("clusterd.admin.https_client", "HttpsClient", "post"),
-    ("clusterd.admin.undo.file_swap", "FileSwap", "move_old_files"),
-    ("clusterd.admin.undo.file_swap", "FileSwap", "mark_vote_requested"),
-    ("clusterd.admin.undo.file_swap", "FileSwap", "keep_new_files"),
+    ("clusterd.state.file_swap", "FileSwap", "move_old_files"),
+    ("clusterd.state.file_swap", "FileSwap", "mark_vote_requested"),
+    ("clusterd.state.file_swap", "FileSwap", "keep_new_files"),
     ("clusterd.state.node_paths", "NodePaths", "write"),
     ("clusterd.admin.processes.service", None, "stop"),
     ("clusterd.admin.processes.service", None, "start"),
@@ -34,7 +34,7 @@ STEPS = (
     ("clusterd.admin.importing.pmxcfs_database", None, "write_entries"),
     ("clusterd.admin.leave", None, "_stand_alone"),
     ("clusterd.admin.leave", None, "_forget_secrets"),
-    ("clusterd.admin.certificate_renewal", None, "renew_certificates"),
+    ("clusterd.jobs.certificate_renewal", None, "renew_certificates"),
 )
 
 
@@ -97,8 +97,8 @@ class Deadline(float):
 
 
 if "CLUSTERD_JOIN_PATIENCE" in os.environ:
-    from clusterd.server.admission import admission
+    from clusterd.control import codes
 
-    admission.JOIN_DEADLINE = Deadline(admission.JOIN_DEADLINE)
+    codes.JOIN_DEADLINE = Deadline(codes.JOIN_DEADLINE)
 if "CUT_AT" in os.environ:
     install_interrupter(os.environ.pop("CUT_AT"), Path(os.environ.pop("CUT_COUNT")))

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.control.codes import ARBITER
 from clusterd.lab import actions, layout
-from clusterd.lab.layout import ARBITER
 from tests.harness.cluster import Cluster, clusterctl
 from tests.harness.damage import DAMAGES
 from tests.harness.waiting import wait_until

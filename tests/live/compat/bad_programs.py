@@ -12,7 +12,7 @@ import socket
 import sys
 from pathlib import Path
 
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
 from tests.clusterd.compat.corosync.test_cpg import fragment_request, join_request
 from tests.clusterd.compat.ipc.libqb import LibqbClient
 from tests.clusterd.compat.ipc.ring_client import ClientRing

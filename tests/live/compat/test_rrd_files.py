@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.compat.pve2 import rrd_files
-from clusterd.compat.pve2.rrd_files import VERSION_8, VERSION_9, Layout, RrdFiles
+from clusterd.compat.listener import rrd_files
+from clusterd.compat.listener.rrd_files import VERSION_8, VERSION_9, Layout, RrdFiles
 from tests.harness.processes import DIE_WITH_US
 from tests.harness.waiting import wait_until
 

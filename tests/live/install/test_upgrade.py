@@ -15,9 +15,9 @@ from cfs.io.discarded import list_discarded
 from cfs.limits import LEVEL
 from clusterd import __version__
 from clusterd.client import Client, ClientError, NoDaemon, OutcomeUnknown
+from clusterd.control.codes import ARBITER
 from clusterd.control.responses.status import Quorum
 from clusterd.lab import actions, layout
-from clusterd.lab.layout import ARBITER
 from tests.harness.cluster import Cluster, Row, Writer, check_written, clusterctl
 from tests.harness.hosts import hosts
 from tests.harness.local_mode import run_locally

@@ -15,7 +15,7 @@ import pytest
 
 from clusterd.client import ClientError
 from clusterd.lab import actions
-from clusterd.reconfig import key_files, prepared, removed_nodes
+from clusterd.records import key_files, prepared, removed_nodes
 from clusterd.state import cluster_log_file, damage
 from clusterd.state.config_files import NodeFiles
 from tests.harness.cluster import Cluster, clusterctl

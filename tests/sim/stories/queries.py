@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from clusterd.node.give_way import Notice
 from clusterd.node.node import Node
-from clusterd.reconfig.trial_record import TrialState
+from clusterd.records.trial_record import TrialState
 from tests.sim.arbiter.machine import ArbiterMachine
 from tests.sim.checkers.groups import Event, Received, ViewChanged
 from tests.sim.history import Call, VerdictReported

@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 
 from clusterd.admin.backup import archive, encryption, saving
-from clusterd.admin.certificate_renewal import renew_certificates
 from clusterd.cli.cluster import backup as command
 from clusterd.client import Client
+from clusterd.jobs.certificate_renewal import renew_certificates
 from tests.clusterd.admin.test_backup import PRIVATE, PUBLIC
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode

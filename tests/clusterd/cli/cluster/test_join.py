@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import certificate_renewal, certificates
 from clusterd.admin.join import JoinAttempt
-from clusterd.auth import tokens
+from clusterd.auth import certificates, tokens
 from clusterd.cli import steps
 from clusterd.client import Denied, Failed
 from clusterd.client.errors import from_wire
 from clusterd.control.errors import CodeRequired, describe
+from clusterd.jobs import certificate_renewal
 from tests.clusterd.cli.conftest import Ctl, Run
 from tests.clusterd.conftest import ServedNode
 

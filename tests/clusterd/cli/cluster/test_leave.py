@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import certificate_renewal, leave, quorum_device
+from clusterd.admin import leave, quorum_device
 from clusterd.auth import tokens, totp
 from clusterd.auth.web_users import SALT
 from clusterd.client import Client, Failed, NotFound
@@ -17,6 +17,7 @@ from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
 from clusterd.host import disk_probe
 from clusterd.host.ssh_copies import AUTHORIZED_KEYS
+from clusterd.jobs import certificate_renewal
 from clusterd.paths import AUTHORITY, AUTHORITY_KEY, RENAMING
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl

@@ -11,13 +11,14 @@ from typing import Any
 import pytest
 
 from cfs.limits import DEVICE_LEVEL
-from clusterd.admin import arbiter_enrollment, certificates, quorum_device
+from clusterd.admin import arbiter_enrollment, quorum_device
 from clusterd.admin.undo import guard
+from clusterd.auth import certificates
 from clusterd.client import Client, Denied, Failed
 from clusterd.config import device_section
 from clusterd.config.version import equal_except_version
+from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.control.errors import ConfigRefused
-from clusterd.server.admission.arbiter_check import OWN_ADDRESS, UNKNOWN_NAME
 from quorum.device.credentials import PATH, DeviceCredentials
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode

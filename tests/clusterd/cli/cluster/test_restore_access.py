@@ -13,14 +13,15 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from clusterd.admin import certificates, discovery, storages
+from clusterd.admin import discovery, storages
 from clusterd.admin.backup import archive, encryption, new_host, restored_tree, signing
 from clusterd.admin.backup.archive import Backup
-from clusterd.admin.certificate_renewal import renew_certificates
 from clusterd.admin.processes import service
+from clusterd.auth import certificates
 from clusterd.auth.web_users import SALT, ApiToken
 from clusterd.client import Client, Failed
 from clusterd.host import disk_probe
+from clusterd.jobs.certificate_renewal import renew_certificates
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.admin.test_backup import CONFIG, PRIVATE, PUBLIC
 from tests.clusterd.admin.test_backup_access import WITH_PASSPHRASE

@@ -11,8 +11,8 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from clusterd.admin import own_certificate
-from clusterd.admin.certificates import CertificatePair
 from clusterd.admin.files.restoring import exclusion_reason
+from clusterd.auth.certificates import CertificatePair
 from clusterd.auth.web_users import TOKEN_USES
 from clusterd.client import Client
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, load_own_certificate

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from clusterd.compat.ipc.messages import RESPONSE_HEADER, CsError
 from clusterd.compat.programs import CompatServices
 from clusterd.compat.service import IpcService, Session
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
 from tests.clusterd.compat.fake_client import FakeClient
 from tests.clusterd.memory import MemoryCluster
 from tests.clusterd.server.handlers.views import views_of

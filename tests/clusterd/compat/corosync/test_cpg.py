@@ -9,11 +9,11 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.compat import table
 from clusterd.compat.corosync import cpg, cpg_messages
 from clusterd.compat.corosync.cpg import Cpg, CpgSession
 from clusterd.compat.ipc.messages import CsError
 from clusterd.compat.programs import CompatServices
+from clusterd.control import compat_services as table
 from tests.clusterd.compat.fake_client import FakeClient
 from tests.clusterd.server.handlers.group_world import World, turns
 from transport.core import SilentLog

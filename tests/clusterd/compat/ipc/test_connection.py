@@ -16,11 +16,11 @@ from typing import Any
 
 import pytest
 
+from clusterd.auth.credentials import Peer
 from clusterd.compat.ipc import connection, server
 from clusterd.compat.ipc.handover import Kind, Request, private_socket
 from clusterd.compat.listener import handshake
 from clusterd.compat.service import Credentials
-from clusterd.server.connections.credentials import Peer
 from tests.clusterd.compat.ipc.libqb import LibqbClient
 from tests.clusterd.compat.ipc.served import DISCONNECT, ECHO, EVENTS, FAIL, IGNORE, POSTPONE, Site, site
 from tests.harness.waiting import wait_until_async

@@ -13,11 +13,11 @@ from typing import Any, cast
 import pytest
 
 from cfs.tree.operations import Flag, Kind, Operation
+from clusterd.auth.credentials import Authority
 from clusterd.compat.ipc.messages import RESPONSE_HEADER
 from clusterd.compat.pve2 import guest_properties
 from clusterd.compat.pve2.service import Pve2
 from clusterd.compat.service import Credentials
-from clusterd.server.connections.credentials import Authority
 from tests.clusterd.compat.fake_client import FakeClient
 from tests.clusterd.memory import MemoryCluster
 from tests.clusterd.server.handlers.test_node_values import Wired

@@ -19,19 +19,14 @@ from clusterd.auth.rate_limit import FAILURES, FREE_FAILURES, MAX_WAIT, short_di
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests import JoiningHost, Part
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
 from clusterd.health import running_version
+from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import known_addresses
-from clusterd.server.admission.admission import (
-    JOIN_DEADLINE,
-    JOINING_FOLDER,
-    LEAVING_FOLDER,
-    Admission,
-    Busy,
-    NotAdmitted,
-)
+from clusterd.server.admission.admission import Admission, Busy, NotAdmitted
 from clusterd.server.admission.checks import DEVICE_LEVEL
 from clusterd.server.admission.guesses import FREE_ADDRESSES, KEY, Guesses
 from clusterd.server.admission.member_query import StatusValues

@@ -14,9 +14,11 @@ from clusterd.auth import tokens
 from clusterd.auth.rate_limit import FAILURES
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
+from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests import JoiningHost, Part
-from clusterd.server.admission.admission import JOIN_DEADLINE, JOINING_FOLDER, LEAVING_FOLDER, Busy, NotAdmitted
+from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.server.admission.admission import Busy, NotAdmitted
 from clusterd.server.admission.checks import CLOCK_LIMIT, DEVICE_LEVEL, check_host, choose_id
 from clusterd.server.admission.device_votes import PATIENCE
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS

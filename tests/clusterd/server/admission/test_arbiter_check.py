@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from cfs.node_status.service import ValueChanged
+from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.server.admission import arbiter_check
-from clusterd.server.admission.arbiter_check import ANSWER, ASK, OWN_ADDRESS, UNKNOWN_NAME, ArbiterCheck
+from clusterd.server.admission.arbiter_check import ANSWER, ASK, ArbiterCheck
 from clusterd.server.admission.member_query import StatusValues
 from transport.core import SilentLog
 

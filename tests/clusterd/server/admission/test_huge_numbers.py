@@ -11,7 +11,8 @@ from cfs.node_status.service import ValueChanged
 from clusterd.admin import join_info
 from clusterd.auth import password, tokens, web_users
 from clusterd.client import UsageError
-from clusterd.server.admission.admission import JOIN_DEADLINE, JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.control.codes import JOIN_DEADLINE
+from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission.ended_sessions import KEY
 from tests.clusterd.server.admission.test_admission import NOW, World
 from tests.clusterd.server.admission.test_ended_sessions import Cluster, session

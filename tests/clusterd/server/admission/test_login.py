@@ -12,12 +12,12 @@ import pytest
 
 from cfs.node_status.values import MAX_VALUE
 from clusterd.auth import password, web_users
+from clusterd.auth.credentials import WebUser
 from clusterd.auth.sessions import LIFETIME
 from clusterd.auth.web_users import ApiToken, new_secret, secret_digest, token_path, user_file, user_path
 from clusterd.server.admission.ended_sessions import EndedSessions
 from clusterd.server.admission.login import LINK_LIFETIME, MAX_TOKEN_USES, Login
 from clusterd.server.admission.password_check import NotAdmitted
-from clusterd.server.connections.credentials import WebUser
 from tests.clusterd.server.admission.test_admission import NOW, World
 from transport.errors import Refused
 

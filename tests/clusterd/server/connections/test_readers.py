@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
+from clusterd.auth.credentials import Authority
 from clusterd.client import Client, LimitExceeded
-from clusterd.server.connections.credentials import Authority
 from clusterd.server.connections.server import Limits
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.server.connections.test_credentials import Strict

@@ -14,9 +14,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from clusterd.auth.credentials import Authority, Peer
 from clusterd.client import Client, LimitExceeded, Missed, NoDaemon, OutcomeUnknown
 from clusterd.control import frames, sockets
-from clusterd.server.connections.credentials import Authority, Peer
 from clusterd.server.connections.server import Limits
 from clusterd.server.connections.uploads import PIECE_BYTES
 from tests.clusterd.conftest import ServedNode

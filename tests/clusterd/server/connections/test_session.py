@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from clusterd.auth.credentials import WebUser
 from clusterd.client import AsyncClient, Client, Denied
-from clusterd.server.connections.credentials import WebUser
 from clusterd.web.changes import Changes, stream
 from clusterd.web.revocation import wait_until_revoked
 from tests.clusterd.conftest import ServedNode

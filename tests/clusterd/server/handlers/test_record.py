@@ -15,11 +15,11 @@ import pytest
 from cfs.node_status.cluster_log import ClusterLog
 from cfs.node_status.log_shares import SHORT
 from clusterd.auth import password, tokens, web_users
+from clusterd.auth.credentials import Authority, Peer, WebUser
 from clusterd.client import Client, ClientError, Denied
 from clusterd.control.operation import Operation
 from clusterd.control.operations import OPERATIONS
 from clusterd.control.requests import NoArguments, WriteLog
-from clusterd.server.connections.credentials import Authority, Peer, WebUser
 from clusterd.server.handlers import actions
 from clusterd.server.handlers.record import Record
 from guests.cluster.calls import GROUP

@@ -8,11 +8,11 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.compat import table
 from clusterd.compat.corosync.cmap.service import Cmap
 from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
 from clusterd.config.schema import ClusterConfig
+from clusterd.control import compat_services as table
 from clusterd.reconfig.active_config import ConfigApplied
 from quorum.events import QuorumStatus, Verdict
 from tests.clusterd.compat.corosync.cmap.requests import PREFIX, call, changes, get, list_keys, set_key, track

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 WEB_USER = "clusterd-web"
 """The name of the web service's user."""
+CHECK_INTERVAL = 2.0
+"""Seconds between two checks of a session that has an open stream, a pending request or a terminal."""
 SO_PEERGROUPS = 59  # from linux/socket.h, missing in the socket module
 _UCRED = struct.Struct("iII")
 _MAX_GROUPS = 65536  # NGROUPS_MAX

@@ -15,7 +15,7 @@ from typing import TypeVar
 from cfs.log.disk_requests import StoreImage
 from clusterd.config.schema import ClusterConfig
 from clusterd.node.build import SavedNode
-from clusterd.reconfig import key_files, prepared, removed_nodes, trial_record
+from clusterd.records import key_files, prepared, removed_nodes, trial_record
 from clusterd.state import last_config
 from quorum.io import statefile
 from transport.checksum import append_checksum

@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 
-from clusterd.reconfig.prepared import MAX_TEXT
+from clusterd.records.prepared import MAX_TEXT
 from transport.codec import Reader, Writer
 from transport.errors import WireError
 from transport.ids import MAX_LINKS, LinkId, NodeId

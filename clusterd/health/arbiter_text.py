@@ -1,4 +1,4 @@
-"""Formats the answer of status.py for people.
+"""Formats the arbiter's status (clusterd/qnetd/status.py) for people.
 
 It needs no library for tables, because the arbiter's host has none.
 """

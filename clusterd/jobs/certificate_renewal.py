@@ -17,9 +17,8 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import Any
 
-from clusterd.admin import certificates
-from clusterd.admin.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
-from clusterd.auth import tokens, web_users
+from clusterd.auth import certificates, tokens, web_users
+from clusterd.auth.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.host.deadlines import full_name
 from clusterd.paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.config.schema import ClusterConfig
-from clusterd.server.admission.admission import JOIN_DEADLINE
+from clusterd.control.codes import JOIN_DEADLINE
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from transport.core import Log
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin.undo.file_swap import FileSwap
 from clusterd.state import old_cluster
+from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from tests.harness.damage import DAMAGES
 

@@ -1,4 +1,4 @@
-"""Agreed changes are recorded until their outcome is known (clusterd/reconfig/prepared.py)."""
+"""Agreed changes are recorded until their outcome is known (clusterd/records/prepared.py)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from clusterd.reconfig.agreement import Agreement, ApplyChange, ChangeConcluded, ChangeKind
-from clusterd.reconfig.prepared import MAX_HELD, PreparedChange, PreparedChanges, decode
+from clusterd.records.prepared import MAX_HELD, PreparedChange, PreparedChanges, decode
 from tests.clusterd.memory import seeded_entropy
 from tests.transport.security.world import ListLog
 from transport.errors import Refused, WireError

@@ -8,9 +8,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
 
-from clusterd.admin import certificate_renewal, certificates
-from clusterd.admin.certificate_renewal import TreeCertificates, plan_renewal
-from clusterd.auth import tokens
+from clusterd.auth import certificates, tokens
+from clusterd.jobs import certificate_renewal
+from clusterd.jobs.certificate_renewal import TreeCertificates, plan_renewal
 
 NOW = dt.datetime(2026, 12, 23, tzinfo=dt.UTC)
 NODES = {"hp1": ["10.0.0.1", "10.1.0.1"], "hp2": ["10.0.0.2", "10.1.0.2"]}

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin.undo.file_swap import FileSwap
-from clusterd.admin.undo.unfinished_join import UnfinishedJoin, restore_at_start
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
-from clusterd.server.admission.admission import JOIN_DEADLINE
-from tests.clusterd.admin.undo.test_file_swap import join, node, seen
+from clusterd.control.codes import JOIN_DEADLINE
+from clusterd.state.file_swap import FileSwap
+from clusterd.state.unfinished_join import UnfinishedJoin, restore_at_start
 from tests.clusterd.config.samples import three
+from tests.clusterd.state.test_file_swap import join, node, seen
 from tests.harness.processes import ROOT
 from tests.harness.waiting import becomes_true
 

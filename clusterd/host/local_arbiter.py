@@ -8,8 +8,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from clusterd.client.errors import Failed, NoDaemon, from_wire
 from clusterd.control import sockets
+from clusterd.control.client_errors import Failed, NoDaemon, from_wire
 from clusterd.host.deadlines import timed_out
 
 SOCKET = "/run/clusterd-qnetd/clusterd-qnetd.sock"

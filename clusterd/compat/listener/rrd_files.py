@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from clusterd.client.aio import AsyncClient
-from clusterd.client.errors import ClientError
+from clusterd.control.client_errors import ClientError
 from transport.core import Log
 
 INTERVAL = 10.0

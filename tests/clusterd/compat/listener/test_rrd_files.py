@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.compat.pve2 import rrd_files
-from clusterd.compat.pve2.rrd_files import VERSION_8, VERSION_9, Layout, parse_line
+from clusterd.compat.listener import rrd_files
+from clusterd.compat.listener.rrd_files import VERSION_8, VERSION_9, Layout, parse_line
 
 NODE_8 = "pve2-node/hp1:5000::1798149385:0.5:4:0.1:0:100:50:10:1:200:20:7000:8000"
 NODE_9 = NODE_8.replace("pve2-node", "pve-node-9.0") + ":40:0:0.1:0.2:0.3:0.4:0.5"

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from cfs.log.disk_requests import StoreImage
-from clusterd.reconfig import key_files, trial_record
-from clusterd.reconfig.trial_record import TrialState
+from clusterd.daemon.state_files import StateFiles, read_state
+from clusterd.records import key_files, trial_record
+from clusterd.records.trial_record import TrialState
 from clusterd.state import last_config
-from clusterd.state.files import StateFiles, read_state
 from quorum.events import SavedState
 from tests.clusterd.config.samples import config_of, three
 from transport.io.files import DiscardingWriter, read_state_file

@@ -11,9 +11,9 @@ import pytest
 
 from clusterd.cli.status import compat
 from clusterd.compat.listener import __main__ as listener
-from clusterd.compat.listener import socket_names
-from clusterd.compat.listener.socket_names import Holder, NameTaken, find_holder, listen
-from clusterd.compat.table import SERVICES
+from clusterd.control.compat_services import SERVICES
+from clusterd.host import socket_names
+from clusterd.host.socket_names import Holder, NameTaken, find_holder, listen
 from transport.core import SilentLog
 
 NAME = f"test-names-{os.getpid()}"

@@ -1,9 +1,9 @@
-"""Cluster keys on disk, across restarts (clusterd/reconfig/key_files.py)."""
+"""Cluster keys on disk, across restarts (clusterd/records/key_files.py)."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clusterd.reconfig import key_files
+from clusterd.records import key_files
 from transport.security.keyring import Keyring
 
 KEY, NEXT = b"k" * 256, b"n" * 256

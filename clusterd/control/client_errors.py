@@ -1,0 +1,219 @@
+"""Defines the clients' errors: one class for each error code of `clusterctl --json`."""
+
+# ruff: noqa: N818  named after the error codes, to be read as `except NoQuorum`
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from clusterd.control.codes import EXIT_STATUS
+
+
+class ChangeCounter:
+    """Counts the lasting changes that all clients of this process have made, so that a command knows about them."""
+
+    made = 0
+
+    def count(self, operation: str, arguments: Mapping[str, Any]) -> None:
+        """Count a call that has succeeded, unless it was a check or a message."""
+        if not arguments.get("dry_run") and operation not in ("group_send", "log_write", "join_check", "join_measure"):
+            self.made += 1
+
+
+changes = ChangeCounter()
+
+
+class ClientError(Exception):
+    """A failed call. The message is one human-readable sentence.
+
+    code: a key of EXIT_STATUS.
+    hint: a suggestion for what to do, or "".
+    node: id of the node that answered, or None if none did.
+    """
+
+    code = "FAILED"
+
+    def __init__(self, message: str, hint: str = "", node: int | None = None, **details: Any) -> None:
+        super().__init__(message)
+        self.message = message
+        self.hint = hint
+        self.node = node
+        self.details = details
+
+    @property
+    def spent(self) -> bool:
+        """True if the operation was not carried out and can no longer be carried out under this id.
+
+        The operation may be repeated with a new id, but only if this id was sent just once.
+        """
+        return self.details.get("reason") in ("stale", "staging_gone")
+
+    @property
+    def final(self) -> bool:
+        """True if this refusal is the stored outcome of the operation id, and so holds for earlier attempts too."""
+        return bool(self.details.get("final"))
+
+    @property
+    def temporary(self) -> bool:
+        """True if the node cannot accept changes now: it lacks its daemon, quorum, disks, or room in its queue."""
+        full = self.code == "LIMIT" and self.details.get("errno") in ("EIO", "EAGAIN")
+        return full or self.code in ("NO_DAEMON", "NO_QUORUM")
+
+    @property
+    def summary(self) -> str:
+        """The message, or the complete list of problems if there is one."""
+        return "; ".join(self.details.get("problems") or [self.message])
+
+    @property
+    def exit_status(self) -> int:
+        return EXIT_STATUS[self.code]
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the error object of `clusterctl --json`."""
+        return {"code": self.code, "message": self.message, "hint": self.hint, "node": self.node, **self.details}
+
+
+class Failed(ClientError):
+    """A failure without a class of its own."""
+
+
+class Missed(Failed):
+    """A stream that lost events because they were read too slowly or are no longer in the history.
+
+    dropped: the minimum number of lost events.
+    """
+
+    def __init__(self, dropped: int, node: int | None = None) -> None:
+        super().__init__(
+            f"{dropped} events were lost: they were read too slowly",
+            "read the current state again",
+            node,
+            dropped=dropped,
+        )
+        self.dropped = dropped
+
+
+class UsageError(ClientError):
+    """An invalid argument."""
+
+    code = "USAGE"
+
+
+class ConfigRefused(ClientError):
+    """A configuration that was refused and not applied.
+
+    problems: everything that is wrong with it.
+    """
+
+    code = "CONFIG"
+
+    @property
+    def problems(self) -> list[str]:
+        return list(self.details.get("problems", ()))
+
+
+class NoDaemon(ClientError):
+    """A call that no daemon answered. Nothing was changed.
+
+    reason: not_started if the socket does not exist, exited if nothing listens on it, silent if a process does but
+            did not answer in time; otherwise "".
+    """
+
+    code = "NO_DAEMON"
+
+    @property
+    def reason(self) -> str:
+        return str(self.details.get("reason", ""))
+
+
+class NoQuorum(ClientError):
+    """A change refused because the node is not quorate or its store is read-only. Nothing was changed."""
+
+    code = "NO_QUORUM"
+
+
+class OutcomeUnknown(ClientError):
+    """A call that may or may not have made its change.
+
+    operation_id: the id for repeating the call (the change is made at most once) or querying its `outcome`.
+    sent:         after `send_group`, the number of messages sent, starting with the first. None if unknown, and for
+                  other calls.
+    expired:      True if the call was repeated too late: its outcome may have been forgotten, and further attempts have
+                  no effect. Check the current state.
+    """
+
+    code = "OUTCOME_UNKNOWN"
+
+    @property
+    def expired(self) -> bool:
+        return self.details.get("reason") in ("expired", "stale")
+
+    @property
+    def sent(self) -> int | None:
+        return self.details.get("sent")
+
+    @property
+    def operation_id(self) -> str:
+        return str(self.details.get("operation_id", ""))
+
+
+class Conflict(ClientError):
+    """A change that conflicts with the current state.
+
+    The entry has another revision, already exists or is not empty, or another process holds the lease.
+
+    current_revision: the entry's revision, 0 if it does not exist, or None if not reported.
+    """
+
+    code = "CONFLICT"
+
+    @property
+    def current_revision(self) -> int | None:
+        return self.details.get("current_revision")
+
+
+class NotFound(ClientError):
+    """A missing entry, node, link or lab."""
+
+    code = "NOT_FOUND"
+
+
+class Denied(ClientError):
+    """A call for which the user lacks permission."""
+
+    code = "DENIED"
+
+
+class LimitExceeded(ClientError):
+    """A call that exceeds a limit, such as file size, tree depth, disk space, queue length or number of clients."""
+
+    code = "LIMIT"
+
+
+class Timeout(ClientError):
+    """A call that did not finish within its timeout. Nothing was changed."""
+
+    code = "TIMEOUT"
+
+
+_KINDS: tuple[type[ClientError], ...] = (
+    UsageError,
+    ConfigRefused,
+    NoDaemon,
+    NoQuorum,
+    OutcomeUnknown,
+    Conflict,
+    NotFound,
+    Denied,
+    LimitExceeded,
+    Timeout,
+)
+_BY_CODE = {kind.code: kind for kind in _KINDS}
+
+
+def from_wire(error: Mapping[str, Any]) -> ClientError:
+    """Return the exception for a response's error object, or Failed if a newer daemon has sent an unknown code."""
+    kind = _BY_CODE.get(str(error.get("code")), Failed)
+    details = {key: value for key, value in error.items() if key not in ("code", "message", "hint", "node")}
+    return kind(str(error.get("message", "")), str(error.get("hint", "")), error.get("node"), **details)
