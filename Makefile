@@ -60,31 +60,31 @@ linux:
 	@[ "$$(uname -s)" = Linux ] || { echo "clusterd and its tests run only on Linux; use a virtual machine" >&2; exit 1; }
 
 venv: linux
-	@requirements/venv.sh base
+	@packaging/venv.sh base
 
 venv-dev: linux
-	@requirements/venv.sh dev
+	@packaging/venv.sh dev
 
 venv-docs: linux
-	@requirements/venv.sh docs
+	@packaging/venv.sh docs
 
 venv-fuzz: linux
-	@requirements/venv.sh fuzz
+	@packaging/venv.sh fuzz
 
 demo: venv
 	@$(PY) -m clusterd.cli.lab.demo $(if $(KEEP),--keep)
 
 install:
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" WHEEL="$(WHEEL)" COMPAT="$(COMPAT)" requirements/install.sh
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" WHEEL="$(WHEEL)" COMPAT="$(COMPAT)" packaging/install.sh
 
 uninstall:
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" requirements/install.sh --remove
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" packaging/install.sh --remove
 
 install-qnetd:
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" requirements/install-qnetd.sh
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" packaging/install-qnetd.sh
 
 uninstall-qnetd:
-	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" requirements/install-qnetd.sh --remove
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" packaging/install-qnetd.sh --remove
 
 docs: venv-docs
 	@rm -rf build/site build/site-cache
@@ -95,7 +95,7 @@ check: venv-dev
 	@$(PY) -m ruff check --quiet .
 	@$(PY) -m ruff format --quiet --check .
 	@report=$$($(PY) .venv/bin/lint-imports) || { echo "$$report"; exit 1; }
-	@$(PY) -m native.unasync --check
+	@$(PY) -m compile.unasync --check
 	@$(PY) -m tests.language
 	@$(PY) -m mypy
 
@@ -103,10 +103,10 @@ test: check
 	@$(PYTEST) $(BY_TEST) --no-skips
 
 test-deps: linux
-	@requirements/debian.sh
+	@packaging/test-deps.sh
 
 test-system: linux
-	@requirements/debian.sh --check
+	@packaging/test-deps.sh --check
 	@$(CHILD) $(MAKE) system-tier; $(GIVE_BACK)
 
 system-tier: build/wheels/stamp
@@ -115,14 +115,14 @@ system-tier: build/wheels/stamp
 test-full: linux
 	$(if $(filter-out $(AREAS),$(AREA)),$(error no such area: $(filter-out $(AREAS),$(AREA)); there are $(AREAS)))
 	@echo '$(FULL_SEED)' | grep -qxE '[0-9a-fA-F]+' || { echo "SEED must be a hexadecimal number" >&2; exit 1; }
-	$(if $(IS_ROOT),@requirements/debian.sh --check)
+	$(if $(IS_ROOT),@packaging/test-deps.sh --check)
 	@echo "to repeat this run: make test-full SEED=$(FULL_SEED)$(if $(AREA), AREA='$(AREA)')"
 	@$(CHILD) $(MAKE) --keep-going --jobs=1 SEED=$(FULL_SEED) $(addprefix area-,$(or $(AREA),$(AREAS))); $(GIVE_BACK)
 
 include tests/areas.mk
 
 # The tests of `make install` have no network, so pip finds the locked packages here.
-build/wheels/stamp: requirements/base.lock | venv-dev
+build/wheels/stamp: packaging/locks/base.lock | venv-dev
 	@$(PY) -m pip download --quiet --quiet --no-cache-dir --require-hashes --only-binary :all: --dest $(@D) -r $< \
 		--python-version "$$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')"
 	@touch $@
@@ -153,21 +153,21 @@ mutants: venv-dev
 	@$(PY) -m tests.mutants $(NAMES) $(if $(REFRESH),--refresh) $(if $(EVERY),--all-seeds)
 
 bench:
-	@requirements/bench.sh $(if $(INTERPRETED),bench,dev)
+	@packaging/bench.sh $(if $(INTERPRETED),bench,dev)
 	@.venv-bench/bin/python -m bench $(SUITES) $(if $(INTERPRETED),,--compiled) $(if $(FULL),--full) \
 		$(if $(BUDGET),--budget) $(if $(AWAKE),--awake) $(if $(COMPARE),--compare $(COMPARE))
 
 wheel: venv-dev
-	@$(PY) -m native.wheel
+	@$(PY) -m compile.wheel
 
 deb:
-	@native/deb.sh $(RELEASE)
+	@packaging/deb.sh $(RELEASE)
 
 repo:
-	@native/repo.sh "$(DIR)"
+	@packaging/repo.sh "$(DIR)"
 
 bench-peers:
-	@requirements/peers.sh
+	@packaging/peers.sh
 
 fuzz: venv-fuzz
 	@$(PY) -m tests.fuzz --minutes $(or $(MINUTES),5) $(if $(TARGETS),$(TARGETS),--properties)
@@ -177,10 +177,10 @@ torture: venv-dev
 	@$(PY) -m tests.mounted.load --seconds $$(($(or $(MINUTES),10) * 60))
 
 audit: venv
-	@requirements/audit.sh
+	@packaging/locks/audit.sh
 
 lock: venv
-	@requirements/lock.sh
+	@packaging/locks/lock.sh
 
 clean:
 	@rm -rf .venv .venv-bench .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

@@ -6,7 +6,9 @@ from pathlib import Path
 from setuptools import Distribution, find_packages, setup
 from setuptools.command.build_py import build_py
 
-SHARED = list(Path().glob("*.so"))  # what compiled cores have in common lies beside the packages (native/wheel.py)
+SHARED = list(
+    Path().glob("*.so")
+)  # what compiled cores have in common lies beside the packages (packaging/compile/wheel.py)
 
 
 class Product(Distribution):

@@ -52,7 +52,7 @@ class Cluster:
     measured:  run the benchmark's agent in each daemon (bench/member.py).
     directory: the parent of the nodes' directories.
     place:     the network of the nodes; by default the best one that this user can create.
-    code:      a compiled copy to run instead of the sources (native/product.py).
+    code:      a compiled copy to run instead of the sources (packaging/compile/product.py).
     """
 
     def __init__(

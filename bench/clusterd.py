@@ -44,7 +44,7 @@ class Clusterd:
         settings: Iterable[str] = (),
         code: Path | None = None,
     ) -> None:
-        """Create the ring. code: a compiled copy to run instead of the sources (native/product.py)."""
+        """Create the ring. code: a compiled copy to run instead of the sources (packaging/compile/product.py)."""
         self.place = place
         self.ids = place.ids
         self.cluster = Cluster(directory, settings, len(place.ids), measured=agents, place=place, code=code)

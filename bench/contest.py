@@ -17,7 +17,7 @@ from bench.subjects import Ring, Store
 from bench.summary import OURS, ratios
 from bench.summary import figures as all_figures
 from clusterd.client import ClientError
-from native.product import COPIES
+from compile.product import COPIES
 
 _ATTEMPTS = 3
 

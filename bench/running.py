@@ -19,7 +19,7 @@ from bench.place import Unusable
 from bench.report import Report
 from bench.suites import throughput
 from bench.summary import Row
-from native.product import COPIES
+from compile.product import COPIES
 
 _NOISY = 0.03  # share of stolen time above which the figures of a suite should not be published
 

@@ -8,7 +8,6 @@
 
 AREAS := project transport quorum store daemon simulator mutants node joining arbiter mount guests web network \
 	install compat importing torture fuzz stories device bench pacemaker compiled packages vm
-
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
 project.then = $(MAKE) check && for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
 project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml conftest.py Makefile .ci
@@ -50,7 +49,7 @@ fuzz.code := transport quorum cfs clusterd/config clusterd/control clusterd/comp
 fuzz.minutes := 3
 
 node.tests := tests/live/node
-node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/records clusterd/server clusterd/health clusterd/control clusterd/cli clusterd/lab
+node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/records clusterd/server clusterd/health clusterd/control clusterd/cli clusterd/lab demo
 node.minutes := 4
 
 network.tests := tests/live/network
@@ -82,7 +81,7 @@ web.code := clusterd/web clusterd/auth clusterd/cli/web
 web.minutes := 5
 
 install.tests := tests/live/install
-install.code := systemd requirements clusterd/admin/processes clusterd/state cfs/io
+install.code := systemd $(wildcard packaging/*.sh) packaging/locks clusterd/admin/processes clusterd/state cfs/io
 install.minutes := 4
 
 compat.tests := tests/live/compat
@@ -105,12 +104,12 @@ bench.tests := bench/tests
 bench.code := bench
 bench.minutes := 2
 
-compiled.tests := tests/native tests/live/packages/test_compiled.py
-compiled.code := native setup.py
+compiled.tests := tests/packaging tests/live/packages/test_compiled.py
+compiled.code := packaging/compile packaging/repo.sh setup.py
 compiled.minutes := 8
 
 packages.tests := tests/live/packages/test_debian_package.py
-packages.code := native/debian native/deb.sh requirements systemd
+packages.code := packaging/debian $(wildcard packaging/*.sh) packaging/locks systemd
 packages.minutes := 25
 packages.online := yes
 

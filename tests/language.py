@@ -19,7 +19,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT = ("guests", "clusterd", "cfs", "quorum", "transport")
-FOLDERS = (*PRODUCT, "tests", "bench", "native")
+FOLDERS = (*PRODUCT, "tests", "bench", "packaging", "demo")
 QUESTION = re.compile(r"(What|Who|Whose|Whether|How|Is)\b")
 PHRASE = re.compile(r"[A-Za-z]{2}[:;,]? [a-z]{2}")
 PROSE = re.compile(r"(reason|hint|why|fix|advice|sentence)$|\.(message|text)$|\['(reason|hint|fix|text|message)'\]$")

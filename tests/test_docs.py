@@ -24,7 +24,9 @@ def names(pages: list[Path]) -> list[str]:
 
 @cache
 def source_files() -> tuple[Path, ...]:
-    return tuple(file for folder in (*PACKAGES, "tests", "bench", "native") for file in (ROOT / folder).rglob("*.py"))
+    return tuple(
+        file for folder in (*PACKAGES, "tests", "bench", "packaging") for file in (ROOT / folder).rglob("*.py")
+    )
 
 
 @cache
@@ -85,7 +87,7 @@ def test_relative_links_resolve(page: Path) -> None:
 @pytest.mark.parametrize("page", PAGES, ids=names(PAGES))
 def test_named_files_exist(page: Path) -> None:
     """Every path in backticks that starts with one of the project's directories exists."""
-    below = (*PACKAGES, "tests", "docs", "bench", "requirements", "systemd", "native")
+    below = (*PACKAGES, "tests", "docs", "bench", "packaging", "systemd", "demo")
     spans = re.findall(r"`((?:" + "|".join(below) + r")/[\w./-]+)(?:::\w+)?`", page.read_text())
     assert [span for span in spans if not (ROOT / span).exists()] == []
 
@@ -133,7 +135,7 @@ def test_targets_of_make_exist() -> None:
 def test_modules_that_make_runs_exist() -> None:
     """Every `-m PACKAGE.MODULE` in the Makefile is a module, or a package with a __main__."""
     names = set(re.findall(r"\$\(PY\) -m (\w+\.[\w.]+)", (ROOT / "Makefile").read_text()))
-    files = {name: (ROOT / name.replace(".", "/")) for name in names}
+    files = {name: ROOT / name.replace("compile.", "packaging.compile.").replace(".", "/") for name in names}
     missing = {
         name
         for name, path in files.items()

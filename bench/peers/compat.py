@@ -26,7 +26,7 @@ class ClusterdWithClients(AgentRing):
     version = __version__
 
     def __init__(self, place: Place, directory: Path, settings: tuple[str, ...], code: Path | None) -> None:
-        """Create the ring. code: a compiled copy to run instead of the sources (native/product.py)."""
+        """Create the ring. code: a compiled copy to run instead of the sources (packaging/compile/product.py)."""
         super().__init__(place)
         self._cluster = Cluster(directory, settings, len(place.ids), place=place, code=code)
         self._listeners: list[subprocess.Popen[bytes]] = []

@@ -60,10 +60,10 @@ def test_answers_of_the_agent() -> None:
 def test_what_the_benchmark_needs_is_installed_with_its_peers() -> None:
     """On a new machine, `make bench-peers` also installs the programs that create the nodes' networks. So does `make
     test-deps`, because live tests create them in the same way."""
-    scripts = Path(__file__).resolve().parents[2] / "requirements"
+    scripts = Path(__file__).resolve().parents[2] / "packaging"
     for program, package in networks.TOOLS.items():
         assert f"need {package} command -v {program}\n" in (scripts / "peers.sh").read_text()
-        assert f" {program}:{package} " in (scripts / "debian.sh").read_text()
+        assert f" {program}:{package} " in (scripts / "test-deps.sh").read_text()
 
 
 def test_a_missing_program_is_reported_with_its_package(monkeypatch: pytest.MonkeyPatch) -> None:

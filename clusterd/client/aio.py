@@ -1,4 +1,4 @@
-# sync.py is generated from this file. After changing this file, run .venv/bin/python -m native.unasync
+# sync.py is generated from this file. After changing this file, run .venv/bin/python -m compile.unasync
 """Provides the asynchronous client, with one method for each daemon operation.
 
     async with AsyncClient() as cluster:

@@ -1,4 +1,4 @@
-# calls.py is generated from this file. After changing this file, run .venv/bin/python -m native.unasync
+# calls.py is generated from this file. After changing this file, run .venv/bin/python -m compile.unasync
 """Makes the asynchronous client's calls: connects, reconnects, repeats what may be repeated, and reads streams."""
 
 from __future__ import annotations

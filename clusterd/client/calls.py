@@ -1,4 +1,4 @@
-# Generated from aiocalls.py: change that file, then run .venv/bin/python -m native.unasync
+# Generated from aiocalls.py: change that file, then run .venv/bin/python -m compile.unasync
 """Makes the blocking client's calls: connects, reconnects, repeats what may be repeated, and reads streams."""
 
 from __future__ import annotations

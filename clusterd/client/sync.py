@@ -1,4 +1,4 @@
-# Generated from aio.py: change that file, then run .venv/bin/python -m native.unasync
+# Generated from aio.py: change that file, then run .venv/bin/python -m compile.unasync
 """Provides the blocking client, with one method for each daemon operation.
 
     with Client() as cluster:

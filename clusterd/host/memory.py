@@ -67,7 +67,7 @@ def find_ring_code() -> list[AddressRange]:
     found = mapping_at(_address_of(ctypes.pythonapi, "PyEval_EvalCode"))
     for name, module in list(sys.modules.items()):
         if name.endswith(_COMPILED_CORES):
-            end = _address_of(ctypes.CDLL(module.__file__), "startup_code")  # see native/build.py
+            end = _address_of(ctypes.CDLL(module.__file__), "startup_code")  # see packaging/compile/build.py
             found += [AddressRange(one.start, end - one.start) for one in mapping_at(end)]
     return found
 

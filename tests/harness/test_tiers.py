@@ -100,7 +100,7 @@ def test_every_area_is_listed_and_names_existing_code() -> None:
 
 
 def test_the_dev_extra_names_the_tools_of_the_locked_environment() -> None:
-    locked = "".join((ROOT / "requirements" / name).read_text() for name in ("dev.in", "bench.in"))
+    locked = "".join((ROOT / "packaging/locks" / name).read_text() for name in ("dev.in", "bench.in"))
     extra = "\n".join(PROJECT["project"]["optional-dependencies"]["dev"])
     assert set(re.findall(r"^\w[\w-]*", extra, re.M)) == set(re.findall(r"^\w[\w-]*", locked, re.M))
 

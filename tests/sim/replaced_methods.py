@@ -6,13 +6,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from native.rewrite import TAP
+from compile.rewrite import TAP
 
 
 def replace_method(part: object, name: str, replacement: Callable[..., Any]) -> Callable[..., Any]:
     """Replace a method of `part` and return the previous one.
 
-    A compiled object calls its method through an attribute (native/rewrite.py), which exists only for the methods
+    A compiled object calls its method through an attribute (`compile.rewrite`), which exists only for the methods
     listed in TAPPED (tests/sim/compiling/build.py).
     """
     attribute = TAP + name if hasattr(part, TAP + name) else name

@@ -12,8 +12,8 @@ from typing import IO, Any, get_args, get_type_hints
 
 import pytest
 
-from native.copies import BUILT_BY, KEPT, LOCK, MAKING, ROOT, CompiledCopies
-from native.rewrite import rewrite_source
+from compile.copies import BUILT_BY, KEPT, LOCK, MAKING, ROOT, CompiledCopies
+from compile.rewrite import rewrite_source
 from quorum.options import QuorumOptions
 from tests.sim import sweep
 from tests.sim.cases import Case
@@ -99,7 +99,7 @@ MAKER = "import sys; open(sys.argv[1] + '/made', 'w').close()"
 @pytest.fixture
 def copies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> CompiledCopies:
     """Return an empty folder for copies, with everything needed to build one."""
-    monkeypatch.setattr("native.copies.missing_requirement", lambda: "")
+    monkeypatch.setattr("compile.copies.missing_requirement", lambda: "")
     return copies_of(tmp_path / "compiled", MAKER)
 
 

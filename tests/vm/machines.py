@@ -57,7 +57,7 @@ WantedBy=multi-user.target
 
 def build_system(place: Path, more: str = "") -> None:
     """Create the kernel, its initrd and the image of the root file system in `place`. more: appended to PACKAGES."""
-    command = [ROOT / "native/deb.sh", "--image", "12", "vm-more" if more else "vm", PACKAGES + more]
+    command = [ROOT / "packaging/deb.sh", "--image", "12", "vm-more" if more else "vm", PACKAGES + more]
     image = subprocess.check_output(command, text=True).strip()
     root = place / "root"
     root.mkdir()

@@ -30,7 +30,7 @@ PROGRAMS = (*_OWN_PROGRAMS, *extensions.entry_points("programs"))
 _PROXMOX_PROGRAMS = {"pvecm": "/usr/bin/pvecm", "qm": "/usr/sbin/qm"}
 _ALL_PROGRAMS = (*PROGRAMS, replaced_units.PROGRAM)
 ARBITER_UNIT = "clusterd-qnetd.service"
-"""The unit that only requirements/install-qnetd.sh installs, on a host outside the cluster."""
+"""The unit that only packaging/install-qnetd.sh installs, on a host outside the cluster."""
 PACKAGED, DPKG_FILES = Path("/usr/lib/clusterd"), Path("/var/lib/dpkg/info/clusterd.list")
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """Directories that the systemd units hide from the daemon (ProtectHome=, PrivateTmp=)."""

@@ -1,7 +1,7 @@
 """Writes failed logins to this node's journal, and a summary of them to the record.
 
 A stranger decides how many there are. So a failed login changes nothing in the cluster, and the lines are limited.
-native/fail2ban/clusterd.conf matches them: their form must not change.
+packaging/fail2ban/clusterd.conf matches them: their form must not change.
 """
 
 from __future__ import annotations

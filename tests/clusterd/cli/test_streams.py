@@ -131,7 +131,7 @@ def test_environment_contains_bytecode():
     own = Path(sys.prefix) == ROOT / ".venv" and not (ROOT / ".venv").is_symlink()
     if not own or not os.access(ROOT / "clusterd", os.W_OK):
         pytest.skip("not run from this tree's own environment")
-    subprocess.run([ROOT / "requirements" / "venv.sh", "dev"], check=True, capture_output=True)
+    subprocess.run([ROOT / "packaging" / "venv.sh", "dev"], check=True, capture_output=True)
     missing = [
         str(module)
         for package in ("clusterd", "cfs", "quorum", "transport")

@@ -62,7 +62,7 @@ def test_only_this_module_uses_optional_functions():
     """All other code, including tests and benchmarks, also runs with a Python that lacks these functions."""
     using = {
         str(path.relative_to(ROOT))
-        for folder in ("clusterd", "cfs", "quorum", "transport", "bench", "native", "tests")
+        for folder in ("clusterd", "cfs", "quorum", "transport", "bench", "packaging", "tests")
         for path in (ROOT / folder).rglob("*.py")
         if any(name in (text := path.read_text()) for name in OPTIONAL)
         and any(

@@ -99,4 +99,4 @@ def test_the_installed_service(tmp_path: Path) -> None:
 
 
 def install(host: NamespaceHost, *options: str) -> subprocess.CompletedProcess[str]:
-    return host.run(str(ROOT / "requirements/install-qnetd.sh"), *options)
+    return host.run(str(ROOT / "packaging/install-qnetd.sh"), *options)

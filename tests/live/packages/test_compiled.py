@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from native.product import COPIES
+from compile.product import COPIES
 from tests.harness.processes import ROOT
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]  # compiling takes minutes

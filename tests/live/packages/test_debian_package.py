@@ -25,8 +25,8 @@ pytestmark = [
     pytest.mark.needs("mmdebstrap"),
 ]
 
-BUILD = str(ROOT / "native/deb.sh")
-SYSTEM = "iproute2,procps,python3,python3-cryptography,python3-structlog,systemd,systemd-sysv"
+BUILD = str(ROOT / "packaging/deb.sh")
+SYSTEM = "iproute2,procps,python3,python3-click,python3-cryptography,python3-structlog,systemd,systemd-sysv"
 UNITS = ("clusterd", "clusterd-mount", "clusterd-web")
 APT = ("apt-get", "install", "--yes", "--quiet", "--allow-downgrades", "--no-install-recommends")
 STEPS = ("prerm", "preinst", "postrm", "unpacked", "postinst", "done")

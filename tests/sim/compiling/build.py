@@ -1,6 +1,6 @@
 """Builds the compiled copy: python -m tests.sim.compiling.build DIRECTORY
 
-The cores of the product and the busiest parts of the simulator are compiled by native/build.py, as for the product.
+The cores of the product and the busiest parts of the simulator are compiled by `compile.build`, as for the product.
 """
 
 from __future__ import annotations
@@ -8,9 +8,9 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from native import cores
-from native.build import compile_copy
-from native.copies import ROOT
+from compile import cores
+from compile.build import compile_copy
+from compile.copies import ROOT
 from tests.sim.compiling.sources import sources
 
 # Methods per class that are replaced (tests/sim/replaced_methods.py). "": the constant that tests/sim/run.py changes.

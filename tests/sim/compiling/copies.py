@@ -3,7 +3,7 @@ compiled code."""
 
 from __future__ import annotations
 
-from native.copies import ROOT, CompiledCopies
+from compile.copies import ROOT, CompiledCopies
 from tests.sim.compiling.sources import key
 
 COPIES = CompiledCopies(ROOT / ".sim" / "compiled", key, "tests.sim.compiling.build")

@@ -6,7 +6,7 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-from native.copies import ROOT, source_key
+from compile.copies import ROOT, source_key
 
 START = "tests/sim/worker.py"
 BUILD = "tests/sim/compiling/build.py"
@@ -26,7 +26,7 @@ def sources(root: Path = ROOT) -> list[str]:
 
 
 def key(root: Path = ROOT) -> str:
-    """Return an identifier for the current state of these files (see native/copies.py)."""
+    """Return an identifier for the current state of these files (see packaging/compile/copies.py)."""
     return source_key(root, (*sources(root), BUILD))
 
 

@@ -36,7 +36,7 @@ TOKEN = replace(ANNA, user=WebUser("anna", "admin", is_token=True))
 BY_ANNA = "anna@pve from 192.0.2.7: "
 DONE = {"ok": {"changed": ["totem.token: 1 -> 2"], "config_version": 2, "holder": None, "user": "admin", "ended": True}}
 DENIED = {"error": {"code": "DENIED", "message": "hunter2"}}
-FILTER = Path(__file__).parents[4] / "native/fail2ban/clusterd.conf"
+FILTER = Path(__file__).parents[4] / "packaging/fail2ban/clusterd.conf"
 
 
 class Recorded(SilentLog):

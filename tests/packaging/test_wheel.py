@@ -1,4 +1,4 @@
-"""The compiled wheel (native/wheel.py) is complete, and a process detects whether its cores are compiled."""
+"""The compiled wheel (packaging/compile/wheel.py) is complete, and a process detects whether its cores are compiled."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from zipfile import ZipFile
 import pytest
 
 from clusterd import __version__
-from native.copies import ROOT
-from native.product import link_data
-from native.wheel import pack
+from compile.copies import ROOT
+from compile.product import link_data
+from compile.wheel import pack
 
 SUFFIX = get_config_var("EXT_SUFFIX")
 
@@ -53,8 +53,8 @@ def test_the_wheel_has_the_files_of_the_web_interface(tmp_path: Path) -> None:
 
 
 def test_the_wheel_requires_all_runtime_packages() -> None:
-    """pip installs the same packages for the wheel as requirements/base.in names for the other installations."""
-    lines = (ROOT / "requirements/base.in").read_text().splitlines()
+    """pip installs the same packages for the wheel as packaging/locks/base.in names for the other installations."""
+    lines = (ROOT / "packaging/locks/base.in").read_text().splitlines()
     named = {line.partition("#")[0].strip() for line in lines} - {""}
     assert named == set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
 

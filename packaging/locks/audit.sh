@@ -4,7 +4,7 @@ set -eu
 cd "$(dirname "$0")"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-../.venv/bin/python -m venv "$work/venv" # so that the auditor's own dependencies do not replace locked ones
+../../.venv/bin/python -m venv "$work/venv" # so that the auditor's own dependencies do not replace locked ones
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check pip-audit
 sed 's/>=/==/' base.in >"$work/oldest.txt"
 for list in base.lock "$work/oldest.txt"; do

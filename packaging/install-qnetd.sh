@@ -2,8 +2,8 @@
 # Installs only the arbiter on this host, for `make install-qnetd`: the commands clusterd-qnetd and clusterctl, the
 # service and its user. The checkout is not needed afterwards. --remove uninstalls it, but keeps its state and user.
 #
-# It uses the host's own Python and its packages `cryptography` and `structlog`. It compiles nothing, so it also suits
-# a Raspberry Pi.
+# It uses the host's own Python and its packages `click`, `cryptography` and `structlog`. It compiles nothing, so it
+# also suits a Raspberry Pi.
 #
 # PREFIX:  default /usr/local; the program is installed to PREFIX/share/clusterd-qnetd.
 # DESTDIR: collect the files for a package.
@@ -43,8 +43,8 @@ if [ "${1:-}" = --remove ]; then
 fi
 
 "$PYTHON" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "$PYTHON is not Python 3.11 or later"
-[ -n "$DESTDIR" ] || "$PYTHON" -c 'import cryptography, structlog' 2>/dev/null ||
-    fail "cryptography or structlog is missing: apt install python3-cryptography python3-structlog"
+[ -n "$DESTDIR" ] || "$PYTHON" -c 'import click, cryptography, structlog' 2>/dev/null ||
+    fail "click, cryptography or structlog is missing: apt install python3-click python3-cryptography python3-structlog"
 
 # Installed beside the old code first, so a starting process finds either all old or all new files.
 new=$DESTDIR$home.new

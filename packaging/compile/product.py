@@ -1,4 +1,4 @@
-"""Creates a compiled copy of the product: python -m native.product DIRECTORY
+"""Creates a compiled copy of the product: python -m compile.product DIRECTORY
 
 The copy contains all packages, with all hot paths as machine code. A process with DIRECTORY
 first on its path uses it. Compiled code behaves like pure Python and takes about half the time.
@@ -11,9 +11,9 @@ import os
 import sys
 from pathlib import Path
 
-from native import cores
-from native.build import compile_copy
-from native.copies import ROOT, CompiledCopies, source_key
+from compile import cores
+from compile.build import compile_copy
+from compile.copies import ROOT, CompiledCopies, source_key
 
 PACKAGES = ("guests", "clusterd", "cfs", "quorum", "transport")
 
@@ -23,7 +23,9 @@ def sources() -> list[str]:
     return sorted(str(path.relative_to(ROOT)) for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
 
 
-COPIES = CompiledCopies(ROOT / ".native", lambda: source_key(ROOT, (*sources(), "native/product.py")), "native.product")
+COPIES = CompiledCopies(
+    ROOT / ".native", lambda: source_key(ROOT, (*sources(), "packaging/compile/product.py")), "compile.product"
+)
 
 
 def compiled() -> list[str]:

@@ -11,7 +11,7 @@ TOOLS="
     unshare:util-linux setpriv:util-linux fsfreeze:util-linux mkfs.ext4:e2fsprogs
     /usr/include/stdio.h:libc6-dev /usr/include/qb/qbipcc.h:libqb-dev
     /usr/share/doc/python3-venv:python3-venv /usr/share/doc/python3-dev:python3-dev
-    /usr/share/doc/python3-structlog:python3-structlog
+    /usr/share/doc/python3-click:python3-click /usr/share/doc/python3-structlog:python3-structlog
     iptables:iptables ufw:ufw dbus-daemon:dbus-daemon firewalld:firewalld
     mmdebstrap:mmdebstrap apt-ftparchive:apt-utils gpg:gpg gpg-agent:gpg-agent groff:groff-base
     vim:vim nano:nano tmux:tmux rsync:rsync sqlite3:sqlite3 perl:perl

@@ -47,7 +47,7 @@ same_as_asked() { # an explicit PYTHON= of another version requires another envi
 }
 
 key() {
-    { cat requirements/venv.sh pyproject.toml "$@"; pwd; "$venv/bin/python" -VV; } 2>/dev/null | sha256sum | cut -d' ' -f1
+    { cat packaging/venv.sh pyproject.toml "$@"; pwd; "$venv/bin/python" -VV; } 2>/dev/null | sha256sum | cut -d' ' -f1
 }
 
 # The path may be long or contain spaces, so /bin/sh runs the first two lines, and Python reads the whole file. -I
@@ -105,17 +105,17 @@ bytecode() { # created here, as later users may have no write access; without it
 }
 
 case $want in
-base) locks="requirements/base.lock" ;;
-build) locks="requirements/base.lock requirements/build.lock" ;;
-bench) locks="requirements/base.lock requirements/bench.lock" ;;
-dev) locks="requirements/base.lock requirements/bench.lock requirements/dev.lock" ;;
-docs) locks="requirements/base.lock requirements/docs.lock" ;;
-fuzz) locks="requirements/base.lock requirements/bench.lock requirements/dev.lock requirements/fuzz.lock" ;;
-*) fail "usage: requirements/venv.sh [base|bench|build|dev|docs|fuzz]" ;;
+base) locks="packaging/locks/base.lock" ;;
+build) locks="packaging/locks/base.lock packaging/locks/build.lock" ;;
+bench) locks="packaging/locks/base.lock packaging/locks/bench.lock" ;;
+dev) locks="packaging/locks/base.lock packaging/locks/bench.lock packaging/locks/dev.lock" ;;
+docs) locks="packaging/locks/base.lock packaging/locks/docs.lock" ;;
+fuzz) locks="packaging/locks/base.lock packaging/locks/bench.lock packaging/locks/dev.lock packaging/locks/fuzz.lock" ;;
+*) fail "usage: packaging/venv.sh [base|bench|build|dev|docs|fuzz]" ;;
 esac
 
 if command -v flock >/dev/null 2>&1; then # simultaneous calls run one after the other
-    exec 9<requirements
+    exec 9<packaging
     flock 9
 fi
 stamp=$venv/stamp-$want
@@ -138,7 +138,9 @@ for lock in $locks; do
     install "$lock"
 done
 # Relative to site-packages, because Python reads the file in the locale's encoding, which may not support this path.
-(cd "$venv"/lib/python3.*/site-packages && echo "${SOURCE:-../../../..}" >clusterd-source.pth)
+# The second line is for packaging/compile/, which only a checkout has.
+root=${SOURCE:-../../../..}
+(cd "$venv"/lib/python3.*/site-packages && printf '%s\n' "$root" "$root/packaging" >clusterd-source.pth)
 launchers
 entry_points
 bytecode

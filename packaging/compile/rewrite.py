@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from native.lookups import hoist_lookups
+from compile.lookups import hoist_lookups
 
 ReplacedMethods = Mapping[str, tuple[str, ...]]
 

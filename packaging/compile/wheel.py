@@ -1,4 +1,4 @@
-"""Creates the clusterd wheel with compiled cores: python -m native.wheel [DIRECTORY]
+"""Creates the clusterd wheel with compiled cores: python -m compile.wheel [DIRECTORY]
 
 The wheel is specific to this Python version and platform. It also contains the sources, so that tracebacks can show
 them. For a portable wheel, run `pip wheel --no-deps .` instead.
@@ -12,8 +12,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from native.copies import ROOT
-from native.product import COPIES
+from compile.copies import ROOT
+from compile.product import COPIES
 
 
 def main(folder: Path) -> int:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the Debian packages in dist/, for `make deb`: native/deb.sh [RELEASE...]     (default: 12 13)
+# Builds the Debian packages in dist/, for `make deb`: packaging/deb.sh [RELEASE...]     (default: 12 13)
 #
 # Each release has its own chroot, with its own Python and lintian. The first build downloads it, and compiles the cores
 # (minutes); later ones use the copies in ~/.cache/clusterd. pip uses this host's configuration in the chroot.
@@ -48,15 +48,15 @@ build() { # build RELEASE
     tar -xf "$base" -C "$work"
     source=$work/build/clusterd
     mkdir -p "$source/.native" "$source/build/python" "$cache/debian-$1"/native "$cache/debian-$1"/python
-    cp -r guests clusterd cfs quorum transport systemd native requirements README.md docs/reference/release-notes.md pyproject.toml setup.py "$source"
-    mv "$source/native/debian" "$source/debian"
+    cp -r guests clusterd cfs quorum transport systemd packaging README.md docs/reference/release-notes.md pyproject.toml setup.py "$source"
+    mv "$source/packaging/debian" "$source/debian"
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)~deb$1
     cat >"$source/debian/changelog" <<CHANGELOG
 clusterd ($version) unstable; urgency=medium
 
   * See release-notes.md in this directory.
 
- -- $(sed -n 's/^Maintainer: //p' native/debian/control)  $(date -R)
+ -- $(sed -n 's/^Maintainer: //p' packaging/debian/control)  $(date -R)
 CHANGELOG
 
     cp /etc/resolv.conf "$work/etc"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Creates signed repositories of the packages in dist/, for `make repo DIR=...`: native/repo.sh DIRECTORY
+# Creates signed repositories of the packages in dist/, for `make repo DIR=...`: packaging/repo.sh DIRECTORY
 #
 # Each release has its own flat repository, DIRECTORY/RELEASE, because apt would choose the newest release's package on
 # every host. Any web server can serve them, and apt can read them as plain directories (file:). Packages that are

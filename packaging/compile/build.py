@@ -1,6 +1,6 @@
 """Compiles Python sources to machine code with mypyc, several files in parallel.
 
-The sources are copied. Those to be compiled are rewritten (native/rewrite.py) and get a library beside them, which
+The sources are copied. Those to be compiled are rewritten (rewrite.py) and get a library beside them, which
 Python prefers. Everything else in the copy stays Python. A process started in the copy loads all modules from there.
 """
 
@@ -19,7 +19,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from native.rewrite import ReplacedMethods, rewrite_source
+from compile.rewrite import ReplacedMethods, rewrite_source
 
 FLAGS = ("-O1", "-fPIC", "-fvisibility=hidden", "-fwrapv", "-DNDEBUG", "-w")
 """-O2 takes twice as long to compile, and is no faster. -Os is smaller, but slower. Hidden symbols need no tables."""

@@ -1,4 +1,4 @@
-"""The repository that `make repo` creates (native/repo.sh)."""
+"""The repository that `make repo` creates (packaging/repo.sh)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from native.copies import ROOT
+from compile.copies import ROOT
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("apt-ftparchive", "gpg", "dpkg-deb")]
 
@@ -32,7 +32,7 @@ def pack(folder: Path, version: str) -> None:
 def publish(place: Path) -> None:
     """Run repo.sh."""
     environment = {**os.environ, "KEYS": str(place / "keys"), "OUTPUT": str(place)}
-    subprocess.run([str(ROOT / "native/repo.sh"), str(place / "repository")], env=environment, check=True)
+    subprocess.run([str(ROOT / "packaging/repo.sh"), str(place / "repository")], env=environment, check=True)
 
 
 def find_version(place: Path, release: str) -> str:

@@ -11,4 +11,4 @@ sys.exit(sys.version_info < (3, 11))'
 if [ -z "${PYTHON:-}" ] && /usr/bin/python3 -c "$complete" 2>/dev/null; then
     export PYTHON=/usr/bin/python3
 fi
-VENV=.venv-bench exec requirements/venv.sh "$1"
+VENV=.venv-bench exec packaging/venv.sh "$1"

@@ -32,19 +32,19 @@ fi
 
 PYTHON=${PYTHON:-/usr/bin/python3}
 mkdir -p "$home"
-VENV=$home BINDIR=$PREFIX/lib/clusterd/bin SOURCE=../../../code PYTHON=$PYTHON requirements/venv.sh base
+VENV=$home BINDIR=$PREFIX/lib/clusterd/bin SOURCE=../../../code PYTHON=$PYTHON packaging/venv.sh base
 
 # Compiled cores need half the processor time. Compiling takes minutes, the next time only if the sources have changed.
 compile() {
-    lacking=$("$home/bin/python" -B -c 'from native.copies import missing_compiler as find; print(find())')
+    lacking=$(PYTHONPATH=packaging "$home/bin/python" -B -c 'from compile.copies import missing_compiler as find; print(find())')
     if [ -n "$lacking" ]; then
         echo "not compiling clusterd, which would make it twice as fast: $lacking" >&2
         return
     fi
     tools=build/python made=$(mktemp -d)
     mkdir -p "$tools" .native
-    if VENV=$tools SOURCE=../../../../.. PYTHON=$PYTHON requirements/venv.sh build &&
-        "$tools/bin/python" -B -m native.wheel "$made"; then
+    if VENV=$tools SOURCE=../../../../.. PYTHON=$PYTHON packaging/venv.sh build &&
+        "$tools/bin/python" -B -m compile.wheel "$made"; then
         WHEEL=$(echo "$made"/*.whl)
     fi
     chown -R --reference=. build .native # they belong to the user who called sudo

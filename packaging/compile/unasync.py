@@ -1,7 +1,7 @@
 """Generates the blocking client, clusterd/client/sync.py and calls.py, from the asynchronous one.
 
-    python -m native.unasync            write the files
-    python -m native.unasync --check    exit with status 1 if a file is out of date; `make check` does this
+    python -m compile.unasync            write the files
+    python -m compile.unasync --check    exit with status 1 if a file is out of date; `make check` does this
 
 The asynchronous client is written so that replacing some words makes it a blocking one. Code that has to differ is in
 separate files: connection.py and aioconnection.py, lease.py and aiolease.py.
@@ -14,11 +14,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 CLIENT = ROOT / "clusterd/client"
 GENERATED = {"aio.py": "sync.py", "aiocalls.py": "calls.py"}
 """Source -> generated file."""
-COMMAND = ".venv/bin/python -m native.unasync"
+COMMAND = ".venv/bin/python -m compile.unasync"
 REPLACEMENTS = [
     (r"asynchronous client", "blocking client"),
     (r"Supports concurrent calls in one event loop\.", "For use in one thread, one call at a time."),

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from native import build, product
-from native.copies import ROOT, missing_requirement
+from compile import build, product
+from compile.copies import ROOT, missing_requirement
 from tests.sim.compiling.build import TAPPED, is_compiled
 from tests.sim.compiling.sources import sources
 

@@ -20,10 +20,10 @@ from importlib.util import find_spec
 from pathlib import Path
 from tempfile import mkdtemp
 
-from native.build import compiler_command
+from compile.build import compiler_command
 
-ROOT = Path(__file__).resolve().parent.parent
-BUILT_BY = ("native/build.py", "native/cores.py", "native/lookups.py", "native/rewrite.py")
+ROOT = Path(__file__).resolve().parents[2]
+BUILT_BY = tuple(f"packaging/compile/{name}.py" for name in ("build", "cores", "lookups", "rewrite"))
 KEPT = 3  # maximum number of copies; the most recently used ones are kept
 LOCK = "lock"
 MAKING = "making-"
@@ -60,7 +60,7 @@ def missing_requirement() -> str:
     if lacking := missing_compiler():
         return lacking
     missing = [name for name in ("mypyc", "setuptools") if find_spec(name) is None]
-    return f"{missing[0]} is not installed (requirements/venv.sh dev)" if missing else ""
+    return f"{missing[0]} is not installed (packaging/venv.sh dev)" if missing else ""
 
 
 class CompiledCopies:

@@ -1,1 +1,0 @@
-"""Compiles the cores, creates wheels, and generates the blocking client."""
