@@ -72,7 +72,7 @@ venv-fuzz: linux
 	@packaging/venv.sh fuzz
 
 demo: venv
-	@$(PY) -m clusterd.cli.lab.demo $(if $(KEEP),--keep)
+	@$(PY) -m demo $(if $(KEEP),--keep)
 
 install:
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" WHEEL="$(WHEEL)" COMPAT="$(COMPAT)" packaging/install.sh

@@ -1,1 +1,1 @@
-"""Implements `clusterctl lab` and the demo, which run test clusters on one host."""
+"""Implements `clusterctl lab`, which runs test clusters on one host."""

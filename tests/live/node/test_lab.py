@@ -215,9 +215,7 @@ def test_addresses_in_use_are_refused(tmp_path: Path):
 @pytest.mark.system
 def test_the_demo_succeeds_and_cleans_up():
     """Every step of the demo succeeds, and nothing is left behind."""
-    done = subprocess.run(
-        [sys.executable, "-m", "clusterd.cli.lab.demo"], capture_output=True, text=True, cwd=ROOT, timeout=200
-    )
+    done = subprocess.run([sys.executable, "-m", "demo"], capture_output=True, text=True, cwd=ROOT, timeout=200)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout.count(" ok ") == 7
     assert max(map(len, done.stdout.splitlines())) <= 80
@@ -226,9 +224,7 @@ def test_the_demo_succeeds_and_cleans_up():
 
 def test_an_interrupted_demo_cleans_up():
     """Ctrl-C during the demo leaves neither daemons nor directories behind."""
-    demo = subprocess.Popen(
-        [sys.executable, "-m", "clusterd.cli.lab.demo"], stdout=subprocess.PIPE, text=True, cwd=ROOT
-    )
+    demo = subprocess.Popen([sys.executable, "-m", "demo"], stdout=subprocess.PIPE, text=True, cwd=ROOT)
     assert demo.stdout is not None
     while " 2. " not in demo.stdout.readline():
         assert demo.poll() is None

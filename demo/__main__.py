@@ -1,6 +1,6 @@
 """`make demo`: demonstrates failover with three real daemons, and prints the duration of each step.
 
-    python -m clusterd.cli.lab.demo [--keep]
+    python -m demo [--keep]
 
 Exits 0 only if all steps succeed. Stops the cluster at the end, unless all steps succeeded and --keep was given.
 """

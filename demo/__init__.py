@@ -1,0 +1,1 @@
+"""`make demo`: shows failover with a lab. It is not installed."""
