@@ -24,7 +24,7 @@ from cfs.tree.permissions import Caller
 from transport.core import Log
 
 if TYPE_CHECKING:
-    from clusterd.control.requests import Request
+    from clusterd.control.requests.base import Request
 
 WEB_USER = "clusterd-web"
 """The name of the web service's user."""

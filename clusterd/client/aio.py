@@ -158,7 +158,7 @@ class AsyncClient(AsyncCalls):
         """Drop datagrams on exactly these paths from now on. Requires a daemon started with --lab."""
         await self._query("lab_cuts", {"cuts": cuts})
 
-    # requests from joining hosts, forwarded by the web service (fields: clusterd/control/requests.py)
+    # requests from joining hosts, forwarded by the web service (fields: clusterd/control/requests/joining.py)
 
     async def join_check(self, request: Mapping[str, Any], timeout: float = CHANGE_TIMEOUT) -> cluster.JoinCheck:
         return cast("cluster.JoinCheck", await self._change("join_check", request, timeout))
@@ -279,7 +279,7 @@ class AsyncClient(AsyncCalls):
         The changes can contain up to 256 KiB of data in total. A transaction with a single `put` can contain a whole
         file.
 
-        parts:      `{"op": "put", "path": "a", "data": b"x"}` and so on (see `Part` in clusterd/control/requests.py).
+        parts:      `{"op": "put", "path": "a", "data": b"x"}` and so on (`Part` in clusterd/control/requests/files.py).
         conditions: path -> the revision that the entry must have before the first change, or 0 if it must not exist.
         Raises Conflict if a condition is not met.
         """

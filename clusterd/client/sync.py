@@ -154,7 +154,7 @@ class Client(Calls):
         """Drop datagrams on exactly these paths from now on. Requires a daemon started with --lab."""
         self._query("lab_cuts", {"cuts": cuts})
 
-    # requests from joining hosts, forwarded by the web service (fields: clusterd/control/requests.py)
+    # requests from joining hosts, forwarded by the web service (fields: clusterd/control/requests/joining.py)
 
     def join_check(self, request: Mapping[str, Any], timeout: float = CHANGE_TIMEOUT) -> cluster.JoinCheck:
         return cast("cluster.JoinCheck", self._change("join_check", request, timeout))
@@ -273,7 +273,7 @@ class Client(Calls):
         The changes can contain up to 256 KiB of data in total. A transaction with a single `put` can contain a whole
         file.
 
-        parts:      `{"op": "put", "path": "a", "data": b"x"}` and so on (see `Part` in clusterd/control/requests.py).
+        parts:      `{"op": "put", "path": "a", "data": b"x"}` and so on (`Part` in clusterd/control/requests/files.py).
         conditions: path -> the revision that the entry must have before the first change, or 0 if it must not exist.
         Raises Conflict if a condition is not met.
         """

@@ -124,6 +124,6 @@ def first_problem(name: str, error: ValidationError) -> str:
     name: the operation's name, to help client authors.
     """
     problem = error.errors(include_url=False, include_context=False, include_input=False)[0]
-    if problem["type"] == "value_error":  # raised by a validator of requests.py
+    if problem["type"] == "value_error":  # raised by a validator in requests/
         return problem["msg"].removeprefix("Value error, ")  # fixed format
     return ": ".join((name, *filter(None, [".".join(map(str, problem["loc"]))]), problem["msg"]))

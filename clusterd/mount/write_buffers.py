@@ -14,7 +14,7 @@ from typing import Any
 from cfs.tree.operations import MAX_TIME
 
 Part = Mapping[str, Any]
-"""One change in a transaction (see `Part` in clusterd/control/requests.py)."""
+"""One change in a transaction (see `Part` in clusterd/control/requests/files.py)."""
 
 
 class WriteBuffer:

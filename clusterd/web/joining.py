@@ -6,7 +6,7 @@
     POST /join         add the host to the cluster
     POST /join/back    cancel the join
 
-All routes below /join use JSON. The requests are defined in clusterd/control/requests.py, and the responses in
+All routes below /join use JSON. The requests are defined in clusterd/control/requests/joining.py, and the responses in
 clusterd/control/responses/. Errors are returned as in `clusterctl --json`, with the matching HTTP status.
 """
 
@@ -27,7 +27,7 @@ from clusterd import __version__
 from clusterd.client import AsyncClient, ClientError, UsageError
 from clusterd.control.codes import JOIN_VERSION
 from clusterd.control.errors import first_problem
-from clusterd.control.requests import Join, JoinBack, JoinCheck, JoinMeasure
+from clusterd.control.requests.joining import Join, JoinBack, JoinCheck, JoinMeasure
 from clusterd.web.requests import address_of, read_body
 
 NAMES_LIFETIME = 1.0

@@ -13,7 +13,7 @@ from cfs.errors import Conflict, Denied, Exists, NoSuchEntry
 from clusterd.auth.credentials import Authority, Peer
 from clusterd.control.errors import describe
 from clusterd.control.log_kinds import kind_of
-from clusterd.control.requests import JoiningHost
+from clusterd.control.requests.joining import JoiningHost
 from clusterd.server.handlers.record import Record
 from tests.clusterd.fake_files import FakeFiles
 from tests.clusterd.fake_network import FakeNetwork

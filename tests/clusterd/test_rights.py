@@ -25,7 +25,7 @@ from clusterd.auth.credentials import Authority, Peer
 from clusterd.client import AsyncClient
 from clusterd.compat.pve2 import service as pve2
 from clusterd.compat.service import Credentials
-from clusterd.control.operations import OPERATIONS
+from clusterd.control.requests import OPERATIONS
 from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease, is_reserved_value
 from clusterd.mount import filesystem
 from clusterd.mount.ownership import Ownership

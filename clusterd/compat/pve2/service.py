@@ -29,7 +29,7 @@ from clusterd.auth.credentials import Peer
 from clusterd.compat.ipc.messages import REQUEST_HEADER, RESPONSE_HEADER, request_id, response
 from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
-from clusterd.control.requests import MAX_ENTRIES
+from clusterd.control.requests.values import MAX_ENTRIES
 from clusterd.host import proxmox
 from clusterd.server.handlers.node_values import RESERVED
 from clusterd.server.handlers.record import tag_of_note

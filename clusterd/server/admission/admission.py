@@ -37,7 +37,8 @@ from clusterd.config.amend import NodeEntry
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import JOIN_DEADLINE
-from clusterd.control.requests import JoiningHost, Part
+from clusterd.control.requests.files import Part
+from clusterd.control.requests.joining import JoiningHost
 from clusterd.control.responses.cluster import JoinCheck, Joined, TakenBack
 from clusterd.control.responses.network import ProbeRow, Probes, ProbeTarget
 from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER

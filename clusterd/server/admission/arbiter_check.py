@@ -11,7 +11,7 @@ from typing import Any
 
 from cfs.node_status.service import ValueChanged
 from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
-from clusterd.control.requests import DeviceCheck
+from clusterd.control.requests.network import DeviceCheck
 from clusterd.control.responses.device import ArbiterPath
 from clusterd.host import resolver
 from clusterd.server.admission.member_query import MemberQuery, StatusValues

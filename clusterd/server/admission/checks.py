@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from clusterd.config.schema import ClusterConfig
-from clusterd.control.requests import JoiningHost
+from clusterd.control.requests.joining import JoiningHost
 from transport.config import NodeConfig
 from transport.ids import MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
 

@@ -17,7 +17,7 @@ from clusterd.auth.credentials import WebUser
 from clusterd.auth.password import no_password
 from clusterd.auth.sessions import LIFETIME, MAX_AGE, Ticket, issue_ticket, start_of
 from clusterd.auth.web_users import ADMIN, ApiToken
-from clusterd.control.requests import ChangeTotp
+from clusterd.control.requests.logins import ChangeTotp
 from clusterd.control.responses.cluster import LoggedIn, LoggedOut, WebLink
 from clusterd.server.admission import own_factor, session_keys
 from clusterd.server.admission.ended_sessions import EndedSessions

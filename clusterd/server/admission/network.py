@@ -11,7 +11,7 @@ from typing import Any, Protocol, cast
 from pydantic import TypeAdapter
 
 from cfs.node_status.service import ValueChanged
-from clusterd.control.requests import Probe
+from clusterd.control.requests.network import Probe
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
 from clusterd.server.admission.member_query import MemberQuery, StatusValues
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from cfs.tree.state import TreeState
 from clusterd.config.schema import ClusterConfig
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
 from clusterd.node.node import Node
 from clusterd.reconfig.agreement import ChangeKind

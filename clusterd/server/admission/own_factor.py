@@ -6,7 +6,8 @@ from typing import Protocol
 
 from cfs.tree.state import TreeState
 from clusterd.auth import totp, web_users
-from clusterd.control.requests import ChangeTotp, Part
+from clusterd.control.requests.files import Part
+from clusterd.control.requests.logins import ChangeTotp
 from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
 from transport.errors import Refused
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from clusterd.control import errors
-from clusterd.control.requests import Change, Request
+from clusterd.control.requests.base import Change, Request
 from clusterd.server.connections.later_answer import LaterAnswer
 from transport.errors import ClusterError, OutcomeUnknown
 

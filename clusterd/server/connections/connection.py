@@ -22,12 +22,13 @@ from pydantic import ValidationError
 from clusterd.auth.credentials import CHECK_INTERVAL, Peer, peer_of
 from clusterd.control import errors, frames
 from clusterd.control.codes import PROTOCOL
-from clusterd.control.operation import HandledOperation
-from clusterd.control.requests import Lease, Request
+from clusterd.control.requests.base import Request
+from clusterd.control.requests.groups import Lease
 from clusterd.control.responses.status import SocketCounts
 from clusterd.server.connections.client_requests import ClientRequests
+from clusterd.server.connections.handler import HandledOperation
 from clusterd.server.connections.recording import OnAnswer
-from clusterd.server.connections.session import ENDING_SESSIONS, Session
+from clusterd.server.connections.session import Session
 from clusterd.server.connections.subscriptions import Subscription
 from clusterd.server.connections.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError
@@ -439,7 +440,7 @@ class Connection(asyncio.Protocol):
             elif operation.stream:
                 self._subscribe(ident, operation, request)
             else:
-                if self._session is not None and name in ENDING_SESSIONS:
+                if self._session is not None and operation.ends_sessions:
                     self._session.before_change()
                 self._requests.add(ident, name, operation.run(self._node, request, self, ident), request)
         except ValidationError as error:

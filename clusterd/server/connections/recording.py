@@ -6,8 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 from clusterd.auth.credentials import Peer
-from clusterd.control.operation import Operation
-from clusterd.control.requests import Request
+from clusterd.control.requests.base import Operation, Request
 
 OnAnswer = Callable[[Mapping[str, Any]], None]
 """Called once with the response to a request, or with an empty one if the client has stopped waiting for it."""
@@ -16,11 +15,11 @@ OnAnswer = Callable[[Mapping[str, Any]], None]
 class Recorder(Protocol):
     """Keeps the record."""
 
-    def on_request(self, caller: Peer, operation: Operation[Any], request: Request) -> OnAnswer | None:
+    def on_request(self, caller: Peer, operation: Operation, request: Request) -> OnAnswer | None:
         """Return the function that records a request's outcome; None if it is not recorded."""
         ...
 
-    def on_denied(self, caller: Peer, operation: Operation[Any]) -> None:
+    def on_denied(self, caller: Peer, operation: Operation) -> None:
         """Record that a caller lacks the permission for an operation."""
         ...
 

@@ -17,9 +17,10 @@ from pathlib import Path
 
 from clusterd.auth.credentials import Authority, Peer, WebUsers
 from clusterd.control import sockets
-from clusterd.control.operation import HandledOperation, Permission
+from clusterd.control.requests.base import Permission
 from clusterd.control.responses.status import SocketCounts
 from clusterd.server.connections.connection import Connection, Node
+from clusterd.server.connections.handler import HandledOperation
 from clusterd.server.connections.recording import Recorder
 from clusterd.server.connections.time_budget import READERS_REST, TimeBudget
 from transport.core import Log

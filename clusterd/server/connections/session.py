@@ -7,11 +7,7 @@ for a short time, because its command has further steps, such as replacing the c
 from __future__ import annotations
 
 from clusterd.auth.credentials import WebUser, WebUsers
-from clusterd.control.operations import CONFIGURE, KEY_ROTATE
 from transport.errors import ClusterError
-
-ENDING_SESSIONS = frozenset({CONFIGURE.name, KEY_ROTATE.name})
-"""The operations that can end all sessions."""
 
 
 class Session:
@@ -39,7 +35,7 @@ class Session:
             return False
 
     def before_change(self) -> None:
-        """Prepare for one of ENDING_SESSIONS."""
+        """Prepare for an operation that `ends_sessions`."""
         self._extended = self._extended or self._users.extend(self._credential)
 
     def after_change(self) -> None:

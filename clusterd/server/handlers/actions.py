@@ -1,7 +1,7 @@
 """Decides which requests belong in the record, and puts them into words.
 
-Every operation that needs more than the right to read is recorded, unless UNRECORDED names it. One without a wording
-here appears under its name. Only names, paths and roles are taken from a request; its data may be secret.
+Every operation that needs more than the right to read is recorded, unless it is declared as `unrecorded`. One without
+an `action` appears under its name. Only names, paths and roles are taken from a request; its data may be secret.
 """
 
 from __future__ import annotations
@@ -15,44 +15,32 @@ import msgpack
 from cfs.tree.leases import DIRECTORY as LEASES
 from cfs.tree.locks import LOCK_DIRECTORY
 from cfs.tree.permissions import is_key, is_private, is_reserved, may_contain_private
-from clusterd.control import requests as ask
 from clusterd.control.log_kinds import Topic
-from clusterd.control.operation import Operation
+from clusterd.control.requests.base import Operation, Request
+from clusterd.control.requests.cluster import ConfigChange
+from clusterd.control.requests.files import (
+    FileChange,
+    Files,
+    FilesAt,
+    FollowTree,
+    MakeDirectory,
+    Move,
+    Part,
+    PathRequest,
+    ReadDiscarded,
+    Remove,
+    Transaction,
+)
+from clusterd.control.requests.groups import Lease, ReleaseLease, SendToGroup
+from clusterd.control.requests.values import SetValue
 
-UNRECORDED = {
-    "qdevice_check": "only measures",
-    "probe": "only measures",
-    "probe_listen": "only measures",
-    "probe_members": "only measures",
-    "verify_store": "only checks",
-    "join_check": "only checks",
-    "join_measure": "only measures",
-    "web_identity": "the web service reads its own key",
-    "web_renew": "continues a session",
-    "group_join": "changes nothing",
-    "lab_cuts": "exists only in labs",
-    "log_write": "is an entry itself",
-    "join": "writes its own entry, with the node's id",
-    "join_back": "writes its own entry",
-    "recover": "writes its own entry before it starts",
-}
-"""Operations that get no entry of this kind, each with the reason."""
 USERS, TOKENS, PASSWORD = "priv/web/users", "priv/web/tokens", "priv/join-password"
 GUESTS_GROUP = "clusterd-guests"
 _NAMED = {USERS: "the user {}", TOKENS: "the API token {}", "priv/join-token": "a join token"}
 _BUSY = ("nodes/", "ha/", "reserved-ids")  # the guests' daily changes must not use up the allowance for users and keys
 _HEARTBEATS = ("lrm_status", "manager_status")  # Proxmox VE writes them every few seconds
 _GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby")
-_ROUTINE = (ask.Lease, ask.SetValue)
-_CONFIGURING = {
-    "configure": "change the configuration",
-    "reload": "reload the configuration",
-    "config_back": "roll back the configuration",
-}
-_FIXED: dict[str, tuple[Topic, str]] = {
-    "key_rotate": ("change", "replace the cluster key"),
-    "web_link": ("change", "create a login link for admin"),
-}
+_ROUTINE = (Lease, SetValue)
 _PAST = {"read": "read", "set": "set", "write": "wrote", "take": "took", "log": "logged", "send": "sent"}
 _MAX_USER_FILE = 4096  # bytes
 _MAX_LIST = 250  # characters of a list of changes in one entry
@@ -74,9 +62,9 @@ class Action(NamedTuple):
         return f"{_PAST.get(verb, verb.removesuffix('e') + 'ed')} {rest}"
 
 
-def is_changing(operation: Operation[Any]) -> bool:
+def is_changing(operation: Operation) -> bool:
     """Return True if an operation is recorded for all callers, by its declaration."""
-    return operation.permission not in ("read", "group") and operation.name not in UNRECORDED
+    return operation.permission not in ("read", "group") and not operation.unrecorded
 
 
 def is_secret(path: str) -> bool:
@@ -94,54 +82,41 @@ def topic_of(path: str) -> Topic | None:
     return None if path.rpartition("/")[2].startswith(_HEARTBEATS) else "file"
 
 
-def may_matter(operation: Operation[Any], request: ask.Request, remote: bool) -> bool:
+def may_matter(operation: Operation, request: Request, remote: bool) -> bool:
     """Return False for most requests that have no actions. This is fast, because every request passes here."""
-    if isinstance(request, ask.FileChange | ask.Transaction):
+    if isinstance(request, FileChange | Transaction):
         return remote or any(map(topic_of, request.touched()))
-    if isinstance(request, ask.SendToGroup):
+    if isinstance(request, SendToGroup):
         return remote or request.group == GUESTS_GROUP
     if is_changing(operation):
         return not getattr(request, "dry_run", False)
     return remote and bool(request.read())
 
 
-def describe(
-    operation: Operation[Any], request: ask.Request, answer: Answer, remote: bool, trusted: bool
-) -> Iterator[Action]:
+def describe(operation: Operation, request: Request, answer: Answer, remote: bool, trusted: bool) -> Iterator[Action]:
     """Yield what a request has done, or would have done.
 
     remote:  True if it came through the network. Otherwise, reads and the routine of programs are left out.
     trusted: True if it came from root or the daemon's user on this host.
     """
-    name = operation.name
-    if isinstance(request, ask.FileChange | ask.Transaction):
+    if isinstance(request, FileChange | Transaction):
         yield from _file_changes(request, remote)
-    elif isinstance(request, ask.SendToGroup):
+    elif isinstance(request, SendToGroup):
         if request.group == GUESTS_GROUP:
             yield from _guest_requests(request.messages, trusted)
         else:
             yield Action("file", f"send messages to the group {request.group}")
-    elif isinstance(request, ask.FollowTree | ask.ReadDiscarded) or not is_changing(operation):
+    elif isinstance(request, FollowTree | ReadDiscarded) or not is_changing(operation):
         yield from _reads(request, answer) if remote else ()
     elif isinstance(request, _ROUTINE):
-        yield from [Action("file", _routine(request))] if remote else ()
-    elif name in _CONFIGURING:
-        yield from _configuration_changes(_CONFIGURING[name], answer)
-    elif isinstance(request, ask.Expected):
-        yield Action("change", f"set the expected votes to {request.votes}")
-    elif isinstance(request, ask.SetDebug):
-        yield Action("change", f"turn debug messages {'on' if request.on else 'off'}")
-    elif isinstance(request, ask.ReleaseLease):
+        yield from [Action("file", request.action())] if remote else ()
+    elif isinstance(request, ConfigChange):
+        yield from _configuration_changes(request.action(), answer)
+    elif isinstance(request, ReleaseLease):
         holder = answer and answer["holder"]
         yield Action("change", f"take the lock {request.name} from {holder['node_name'] if holder else 'its holder'}")
     else:
-        yield Action(*_FIXED.get(name, ("change", f"call {name}")))
-
-
-def _routine(request: ask.Lease | ask.SetValue) -> str:
-    if isinstance(request, ask.Lease):
-        return f"request the lock {request.name}"
-    return f"{'set' if request.data else 'remove'} the status value {request.key}"
+        yield Action("change", request.action() or f"call {operation.name}")
 
 
 def _configuration_changes(what: str, answer: Answer) -> Iterator[Action]:
@@ -159,26 +134,26 @@ def _configuration_changes(what: str, answer: Answer) -> Iterator[Action]:
         yield Action("change", f"{what} (version {answer['config_version']}): {changes}")
 
 
-def _reads(request: ask.Request, answer: Answer) -> Iterator[Action]:
-    if isinstance(request, ask.FollowTree):
+def _reads(request: Request, answer: Answer) -> Iterator[Action]:
+    if isinstance(request, FollowTree):
         yield Action("read", "read the whole tree, with all private files")
-    elif isinstance(request, ask.ReadDiscarded):
+    elif isinstance(request, ReadDiscarded):
         yield from [Action("read", f"read {request.path} in the quarantine {request.id}")] if request.path else ()
     else:
         paths, when = list(request.read()), ""
-        if isinstance(request, ask.FilesAt):
+        if isinstance(request, FilesAt):
             when = f" as of revision {request.revision}"
             paths = paths if answer is None else [one["path"] for one in answer["entries"] if one["type"] == "file"]
-        elif isinstance(request, ask.Files) and answer is not None:
+        elif isinstance(request, Files) and answer is not None:
             paths = [one["path"] for one in answer["files"]]
         yield from (Action("read", f"read {path}{when}") for path in paths if is_secret(path))
 
 
-def _file_changes(request: ask.FileChange | ask.Transaction, remote: bool) -> Iterator[Action]:
-    for part in request.parts if isinstance(request, ask.Transaction) else [request]:
+def _file_changes(request: FileChange | Transaction, remote: bool) -> Iterator[Action]:
+    for part in request.parts if isinstance(request, Transaction) else [request]:
         to: str | None = getattr(part, "to", None)
         verb = _verb(part)
-        if isinstance(part, ask.MakeDirectory) or getattr(part, "op", "") == "mkdir":
+        if isinstance(part, MakeDirectory) or getattr(part, "op", "") == "mkdir":
             if remote and not any(f"{folder}/".startswith(f"{part.path}/") for folder in _NAMED):
                 yield Action("file", f"{verb} {part.path}")
         elif (topics := {topic_of(path) for path in (part.path, to) if path}) != {None} or remote:
@@ -186,9 +161,9 @@ def _file_changes(request: ask.FileChange | ask.Transaction, remote: bool) -> It
             yield Action("change" if "change" in topics else "file", text)
 
 
-def _verb(part: ask.PathRequest) -> str:
-    kinds = {ask.Remove: "rm", ask.MakeDirectory: "mkdir", ask.Move: "mv"}
-    kind = part.op if isinstance(part, ask.Part) else kinds.get(type(part), "put")
+def _verb(part: PathRequest) -> str:
+    kinds = {Remove: "rm", MakeDirectory: "mkdir", Move: "mv"}
+    kind = part.op if isinstance(part, Part) else kinds.get(type(part), "put")
     if kind in ("put", "write"):
         revision = getattr(part, "revision", None)
         return "write" if revision is None else "change" if revision else "add"
@@ -202,7 +177,7 @@ def _name(path: str) -> str:
     return "the cluster's password" if path == PASSWORD else _short(path)
 
 
-def _rights(part: ask.PathRequest) -> str:
+def _rights(part: PathRequest) -> str:
     """Return the role and the second factor in the new file of a user or token, in parentheses, or ""."""
     data = getattr(part, "data", b"")
     if part.path != PASSWORD and part.path.rpartition("/")[0] not in (USERS, TOKENS):

@@ -17,7 +17,7 @@ from cfs.tree.chunked_bytes import Content
 from cfs.tree.entries import Entry as TreeEntry
 from cfs.tree.operations import Code, Flag, Kind, Operation, TreeChange
 from clusterd.control.codes import MAX_BATCH
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.control.responses.files import (
     Change,
     Changed,

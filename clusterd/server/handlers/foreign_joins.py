@@ -11,7 +11,7 @@ from cfs.tree.operations import Kind, Operation
 from cfs.tree.state import TreeState
 from clusterd.config.newcomers import differs_otherwise, nodes_without_identity
 from clusterd.config.schema import ClusterConfig
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.reconfig.tree_requests import PATH
 
 

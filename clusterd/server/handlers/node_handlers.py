@@ -16,7 +16,8 @@ from cfs.events import Outcome, ReadFailed, ReadReady
 from cfs.node_status.service import ValueChanged
 from cfs.replication.availability import LEAVING
 from clusterd.control.codes import KEPT_EVENTS
-from clusterd.control.requests import ChangeTotp, JoiningHost
+from clusterd.control.requests.joining import JoiningHost
+from clusterd.control.requests.logins import ChangeTotp
 from clusterd.control.responses.cluster import JoinCheck, Joined, LoggedIn, LoggedOut, TakenBack, WebIdentity, WebLink
 from clusterd.control.responses.device import ArbiterPath
 from clusterd.control.responses.network import Probes

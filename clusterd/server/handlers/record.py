@@ -17,9 +17,11 @@ from typing import Any
 
 from cfs.node_status.log_shares import NOTE
 from clusterd.auth.credentials import Authority, Peer
-from clusterd.control import requests as ask
 from clusterd.control.log_kinds import TOPIC_TAGS, Topic, is_daemon_tag
-from clusterd.control.operation import Operation
+from clusterd.control.requests.base import Operation, Request
+from clusterd.control.requests.joining import JoinCheck
+from clusterd.control.requests.logins import ChangeTotp, LogIn, LogOut
+from clusterd.control.requests.values import WriteLog
 from clusterd.server.connections.recording import OnAnswer
 from clusterd.server.handlers import actions
 from clusterd.server.handlers.allowance import Allowance
@@ -49,9 +51,9 @@ _PLURALS: dict[Topic, str] = {
 }
 _UNCERTAIN = ("OUTCOME_UNKNOWN", "NO_DAEMON")
 _USUAL = ("NOT_FOUND", "CONFLICT")  # commands and services expect these
-_Forwarded = ask.LogIn | ask.JoinCheck | ask.LogOut | ask.ChangeTotp  # by the web service, with their own secrets
+_Forwarded = LogIn | JoinCheck | LogOut | ChangeTotp  # by the web service, with their own secrets
 
-WriteLog = Callable[[str, str, str, int, int], object]
+AddEntry = Callable[[str, str, str, int, int], object]
 """Adds an entry to the cluster log: its text, tag, user, priority and pid."""
 
 
@@ -65,7 +67,7 @@ class Record:
 
     def __init__(
         self,
-        write_log: WriteLog,
+        write_log: AddEntry,
         log: Log,
         authority: Authority,
         exists: Callable[[str], bool],
@@ -96,7 +98,7 @@ class Record:
             priority = _WARNING if topic == "refused" else _INFO
             self._write(account, topic, TOPIC_TAGS[topic], text, priority, caller.pid)
 
-    def add_note(self, caller: Peer, note: ask.WriteLog) -> None:
+    def add_note(self, caller: Peer, note: WriteLog) -> None:
         """Add a caller's own entry to the cluster log. Raises BadArgument."""
         if self._authority.is_trusted(caller):
             pid = caller.pid if note.pid is None else note.pid
@@ -130,14 +132,14 @@ class Record:
 
     # -- called by the server --------------------------------------------------------------------------------
 
-    def on_request(self, caller: Peer, operation: Operation[Any], request: ask.Request) -> OnAnswer | None:
+    def on_request(self, caller: Peer, operation: Operation, request: Request) -> OnAnswer | None:
         if isinstance(request, _Forwarded):
             return partial(self._on_login_answer, self._authority.with_origin(caller, request.address), request)
         if not actions.may_matter(operation, request, caller.user is not None):
             return None
         return partial(self._on_answer, caller, operation, request)
 
-    def on_denied(self, caller: Peer, operation: Operation[Any]) -> None:
+    def on_denied(self, caller: Peer, operation: Operation) -> None:
         if actions.is_changing(operation) and self._authority.may_view(caller):  # others must cause no traffic
             self.add(caller, "refused", f"tried to call {operation.name}: refused (denied)")
 
@@ -146,9 +148,7 @@ class Record:
         if ":" not in secret:  # otherwise a session ticket, which expires in every browser
             self.failed_logins.add(caller.address, "token", actions.known_name(name, actions.TOKENS, self._exists))
 
-    def _on_answer(
-        self, caller: Peer, operation: Operation[Any], request: ask.Request, message: Mapping[str, Any]
-    ) -> None:
+    def _on_answer(self, caller: Peer, operation: Operation, request: Request, message: Mapping[str, Any]) -> None:
         code = message["error"]["code"] if "error" in message else "" if "ok" in message else _UNCERTAIN[0]
         remote, trusted = caller.user is not None, self._authority.is_trusted(caller)
         for action in actions.describe(operation, request, message.get("ok"), remote, trusted):
@@ -162,20 +162,20 @@ class Record:
     def _on_login_answer(self, caller: Peer, request: _Forwarded, message: Mapping[str, Any]) -> None:
         answer, error = message.get("ok"), message.get("error", {})
         is_wrong = error.get("code") == "DENIED" and error.get("reason") != "code_required"
-        if isinstance(request, ask.JoinCheck):
+        if isinstance(request, JoinCheck):
             user, method = "", "join"
-        elif isinstance(request, ask.LogIn):
+        elif isinstance(request, LogIn):
             user, method = request.user, "password" if request.user else "link"
         else:
             user, method = request.ticket.partition(":")[0], "password"
         if is_wrong:
             self.failed_logins.add(caller.address, method, actions.known_name(user, actions.USERS, self._exists))
-        elif answer and isinstance(request, ask.LogIn):
+        elif answer and isinstance(request, LogIn):
             how = "with a password" if request.user else "with a one-time link"
             self.add(caller, "login", f"logged in {how}", f"{answer['user']}@pve")
-        elif answer and isinstance(request, ask.ChangeTotp):
+        elif answer and isinstance(request, ChangeTotp):
             self.add(caller, "change", f"{'enabled' if request.key else 'removed'} their second factor", f"{user}@pve")
-        elif answer and isinstance(request, ask.LogOut) and answer["ended"]:
+        elif answer and isinstance(request, LogOut) and answer["ended"]:
             self.add(caller, "login", "logged out", f"{user}@pve")
 
 

@@ -14,7 +14,7 @@ from cfs.errors import NotEmpty
 from cfs.tree.apply import TRANSACTION_BYTES
 from cfs.tree.operations import ID_BYTES, MAX_PARTS, Flag, Kind, Operation
 from cfs.tree.state import TreeState
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from transport.errors import BadArgument
 
 

@@ -16,7 +16,7 @@ from starlette.requests import Request
 
 from clusterd.client import UsageError
 from clusterd.control.errors import first_problem
-from clusterd.control.operation import Operation
+from clusterd.control.requests.base import Operation
 
 KEY = "idempotency-key"
 MAX_PARAMETERS = 50
@@ -59,7 +59,7 @@ def read_key(request: Request) -> str | None:
     return ident
 
 
-def parse_query(operation: Operation[Any], query: Mapping[str, list[str]], fixed: Mapping[str, str]) -> dict[str, Any]:
+def parse_query(operation: Operation, query: Mapping[str, list[str]], fixed: Mapping[str, str]) -> dict[str, Any]:
     """Return an operation's arguments from query parameters. Raises UsageError.
 
     fixed: the arguments that the path contains.
@@ -82,7 +82,7 @@ def parse_query(operation: Operation[Any], query: Mapping[str, list[str]], fixed
     return {name: getattr(parsed, name) for name in texts} | lists
 
 
-def check(operation: Operation[Any], arguments: Mapping[str, Any]) -> Any:
+def check(operation: Operation, arguments: Mapping[str, Any]) -> Any:
     """Return the validated request. Raises UsageError.
 
     The daemon checks it again, but it closes the connection after some malformed requests.
@@ -93,12 +93,12 @@ def check(operation: Operation[Any], arguments: Mapping[str, Any]) -> Any:
         raise UsageError(first_problem(operation.name, error)) from None
 
 
-def has_ident(operation: Operation[Any]) -> bool:
+def has_ident(operation: Operation) -> bool:
     """Return True if repeating the operation under the same id has no further effect."""
     return "operation_id" in operation.request.model_fields and "{operation_id}" not in operation.http
 
 
-def with_placeholder(operation: Operation[Any], arguments: Mapping[str, Any]) -> dict[str, Any]:
+def with_placeholder(operation: Operation, arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Add a valid operation id, because the client adds the real one later."""
     return {**arguments, "operation_id": "0" * 32} if has_ident(operation) else dict(arguments)
 

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from clusterd.client import Conflict, UsageError
-from clusterd.control.operations import FS_CAS, FS_CAT, FS_LS, FS_PUT, FS_RM, FS_STAT, FS_TRANSACTION
+from clusterd.control.requests.files import Cat, CompareAndSet, List, Put, Remove, Stat, Transaction
 from clusterd.web.api.arguments import parse_query, read_key, read_query
 from clusterd.web.api.body import Body
 from clusterd.web.api.gateway import Gateway
@@ -25,12 +25,12 @@ async def read(request: Request, cluster: Gateway, path: str) -> Response:
     """Return a file, or a page of a directory."""
     query = read_query(request)
     of_files: dict[str, list[str]] = {name: query.pop(name) for name in ("linearizable", "timeout") if name in query}
-    listing = parse_query(FS_LS, query, {"path": path})
-    reading = parse_query(FS_CAT, of_files, {"path": path or "any"})
+    listing = parse_query(List.operation, query, {"path": path})
+    reading = parse_query(Cat.operation, of_files, {"path": path or "any"})
     path = listing["path"]
-    entry = await cluster.call(FS_STAT, {"path": path}) if path else None
+    entry = await cluster.call(Stat.operation, {"path": path}) if path else None
     if entry is None or entry["type"] == "dir":
-        page = await cluster.call(FS_LS, listing)
+        page = await cluster.call(List.operation, listing)
         return _evaluate(request, path, page["revision"]) or JSONResponse(page, headers=_tagged(page["revision"]))
     known = _evaluate(request, path, entry["revision"])
     if known is not None:
@@ -38,20 +38,20 @@ async def read(request: Request, cluster: Gateway, path: str) -> Response:
     if request.method == "HEAD":
         headers = {**_tagged(entry["revision"]), "content-length": str(entry["size"])}
         return Response(media_type=BINARY, headers=headers)
-    file = await cluster.call(FS_CAT, {**reading, "path": path})
+    file = await cluster.call(Cat.operation, {**reading, "path": path})
     return file_response(file["data"], _tagged(file["revision"]))
 
 
 async def write(request: Request, cluster: Gateway, path: str, body: Body) -> Response:
     """Write a whole file, if the request's condition is met."""
-    arguments = parse_query(FS_PUT, read_query(request), {"path": path, "data": ""})
+    arguments = parse_query(Put.operation, read_query(request), {"path": path, "data": ""})
     expected, ident = _expected_revision(request), read_key(request)
     arguments["data"] = await body.read((await cluster.connect()).max_file_bytes)
     if expected is None:
-        written = await cluster.call(FS_PUT, arguments, ident)
+        written = await cluster.call(Put.operation, arguments, ident)
     else:
         try:
-            written = await cluster.call(FS_CAS, {**arguments, "revision": expected}, ident)
+            written = await cluster.call(CompareAndSet.operation, {**arguments, "revision": expected}, ident)
         except Conflict as error:
             raise _as_condition(error) from None
     return JSONResponse(written, headers={**HEADERS, "etag": f'"{written["revision"]}"'})
@@ -59,14 +59,14 @@ async def write(request: Request, cluster: Gateway, path: str, body: Body) -> Re
 
 async def remove(request: Request, cluster: Gateway, path: str) -> Response:
     """Remove a file or directory, if the request's condition is met."""
-    arguments = parse_query(FS_RM, read_query(request), {"path": path})
+    arguments = parse_query(Remove.operation, read_query(request), {"path": path})
     expected, ident = _expected_revision(request), read_key(request)
     if expected is None:
-        return JSONResponse(await cluster.call(FS_RM, arguments, ident), headers=HEADERS)
+        return JSONResponse(await cluster.call(Remove.operation, arguments, ident), headers=HEADERS)
     seconds = {"timeout": arguments.pop("timeout")} if "timeout" in arguments else {}
     change = {"conditions": {arguments["path"]: expected}, "parts": [{"op": "rm", **arguments}], **seconds}
     try:
-        done = await cluster.call(FS_TRANSACTION, change, ident)
+        done = await cluster.call(Transaction.operation, change, ident)
     except Conflict as error:
         raise _as_condition(error) from None
     return JSONResponse({"path": arguments["path"], "revision": done["revision"]}, headers=HEADERS)

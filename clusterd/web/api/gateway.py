@@ -12,8 +12,7 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient, ClientError, Denied
 from clusterd.client.aioconnection import AsyncConnection
 from clusterd.client.protocol import DEFAULT_TIMEOUT, GRACE, connection_error, result_of
-from clusterd.control.operation import Operation
-from clusterd.control.requests import Change
+from clusterd.control.requests.base import Change, Operation
 from clusterd.web.api.arguments import check, has_ident
 from clusterd.web.api.refusals import unauthorized
 from clusterd.web.callers import credential_of, token_of
@@ -31,7 +30,7 @@ class Gateway(AsyncClient):
 
     in_browser = False
 
-    async def call(self, operation: Operation[Any], arguments: Mapping[str, Any], ident: str | None = None) -> Any:
+    async def call(self, operation: Operation, arguments: Mapping[str, Any], ident: str | None = None) -> Any:
         """Return the result of an operation. Raises ClientError.
 
         ident: the operation id that the user has chosen; None for a new one.
@@ -60,7 +59,7 @@ async def connect(path: str, request: Request) -> Gateway:
 
 
 async def subscribe(
-    path: str, request: Request, operation: Operation[Any], arguments: Mapping[str, Any]
+    path: str, request: Request, operation: Operation, arguments: Mapping[str, Any]
 ) -> tuple[AsyncConnection, Mapping[str, Any]]:
     """Start a stream on a connection of its own, with the permissions of the request's user.
 

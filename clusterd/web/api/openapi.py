@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 from functools import cache
-from typing import Any
 
 from clusterd import __version__
 from clusterd.control.codes import CONTRACT, EXIT_STATUS
-from clusterd.control.operation import Operation
-from clusterd.control.operations import FS_CAT, FS_LS, FS_PUT, FS_RM, FS_WATCH, OPERATIONS
+from clusterd.control.requests import OPERATIONS
+from clusterd.control.requests.base import Operation
+from clusterd.control.requests.files import Cat, List, Put, Remove, WatchFiles
 from clusterd.web.api.arguments import has_ident
 from clusterd.web.api.schemas import Schema, Schemas
 
@@ -52,7 +52,7 @@ def document() -> bytes:
 def describe() -> Schema:
     """Return the description of all operations that HTTP clients can call."""
     offered = [operation for operation in OPERATIONS.values() if operation.http]
-    schemas = Schemas([*offered, FS_LS])
+    schemas = Schemas([*offered, List.operation])
     paths: dict[str, Schema] = {}
     for operation in offered:
         method, path = operation.http.split()
@@ -77,7 +77,7 @@ def describe() -> Schema:
     }
 
 
-def _describe_operation(operation: Operation[Any], schemas: Schemas) -> Schema:
+def _describe_operation(operation: Operation, schemas: Schemas) -> Schema:
     arguments = schemas.arguments(operation)
     method, path = operation.http.split()
     fixed = path.partition("{")[2].rstrip("}")
@@ -88,23 +88,23 @@ def _describe_operation(operation: Operation[Any], schemas: Schemas) -> Schema:
         "x-permission": "admin" if operation.permission in ("write", "owner") else "viewer",
         "responses": {"200": _success(operation, schemas), "default": _error()},
     }
-    if operation is FS_PUT:
+    if operation is Put.operation:
         arguments["properties"] = {"timeout": arguments["properties"]["timeout"]}
         described["requestBody"] = {"required": True, "content": _BINARY}
         parameters += _conditions(create=True)
-    elif operation is FS_RM:
+    elif operation is Remove.operation:
         parameters += _conditions()
-    elif operation is FS_CAT:
-        arguments["properties"] |= schemas.arguments(FS_LS)["properties"]
+    elif operation is Cat.operation:
+        arguments["properties"] |= schemas.arguments(List.operation)["properties"]
         del arguments["properties"]["path"]
         parameters.append(_parameter("header", "If-None-Match", {"type": "string", "pattern": _TAG}))
         described["responses"]["304"] = {"description": "The client already has this revision."}
-    elif operation is FS_WATCH:
+    elif operation is WatchFiles.operation:
         parameters.append(_parameter("header", "Last-Event-ID", {"type": "string", "pattern": "^[0-9]{1,19}$"}))
     if has_ident(operation):
         ident = {"type": "string", "pattern": "^[0-9a-f]{32}(-[0-9a-f]{1,16})?$"}
         parameters.append(_parameter("header", "Idempotency-Key", ident))
-    if method in ("GET", "DELETE") or operation is FS_PUT:
+    if method in ("GET", "DELETE") or operation is Put.operation:
         needed = arguments.get("required", ())
         parameters += [
             _parameter("query", name, schema, required=name in needed)
@@ -131,13 +131,13 @@ def _parameter(place: str, name: str, schema: Schema, required: bool = False) ->
     return described | ({"description": meaning} if meaning else {})
 
 
-def _success(operation: Operation[Any], schemas: Schemas) -> Schema:
+def _success(operation: Operation, schemas: Schemas) -> Schema:
     shape = schemas.result(operation)
     if operation.stream:
         text = "Server-sent events. The data of each event is a JSON object as in x-event."
         return {"description": text, "content": {"text/event-stream": {"schema": {"type": "string"}}}, "x-event": shape}
-    if operation is FS_CAT:
-        content = {**_BINARY, "application/json": {"schema": schemas.result(FS_LS)}}
+    if operation is Cat.operation:
+        content = {**_BINARY, "application/json": {"schema": schemas.result(List.operation)}}
         return {"description": "The content of the file, or a page of the directory.", "content": content}
     return {"description": "Done.", "content": {"application/json": {"schema": shape}}}
 

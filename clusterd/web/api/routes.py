@@ -2,7 +2,7 @@
 
 GET /api                      the versions of the API
 GET /api/v1/openapi.json      the description of all operations, for programs
-    /api/v1/...               the operations for which clusterd/control/operations.py has a method and path
+    /api/v1/...               the operations that declare `http` (clusterd/control/requests/)
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ from starlette.types import Receive, Scope, Send
 from clusterd import __version__
 from clusterd.client import ClientError, UsageError
 from clusterd.control.codes import CONTRACT
-from clusterd.control.operation import Operation
-from clusterd.control.operations import FS_CAT, FS_PUT, FS_RM, OPERATIONS
+from clusterd.control.requests import OPERATIONS
+from clusterd.control.requests.base import Operation
+from clusterd.control.requests.files import Cat, Put, Remove
 from clusterd.web.api import files
 from clusterd.web.api.arguments import decode_data, encode_data, has_ident, parse_query, read_key, read_path, read_query
 from clusterd.web.api.body import Body
@@ -28,14 +29,14 @@ from clusterd.web.api.openapi import BASE, document
 from clusterd.web.api.refusals import HEADERS, Refusal, error_response, no_such_path, status_of, wrong_method
 from clusterd.web.api.streams import open_stream
 
-Methods = dict[str, Operation[Any]]
+Methods = dict[str, Operation]
 """Method -> operation, for one path."""
 
 
 class Target(NamedTuple):
     """The operation that a request calls. fixed: the arguments that the path contains."""
 
-    operation: Operation[Any]
+    operation: Operation
     fixed: dict[str, str]
 
 
@@ -112,11 +113,11 @@ async def _call(request: Request, cluster: Gateway, target: Target, body: Body) 
     operation, fixed = target
     if operation.permission in ("write", "owner"):
         (await cluster.connect()).check_change({})  # before the body is read
-    if operation is FS_CAT:
+    if operation is Cat.operation:
         return await files.read(request, cluster, fixed["path"])
-    if operation is FS_PUT:
+    if operation is Put.operation:
         return await files.write(request, cluster, fixed["path"], body)
-    if operation is FS_RM:
+    if operation is Remove.operation:
         return await files.remove(request, cluster, fixed["path"])
     ident, query = read_key(request), read_query(request)
     if ident is not None and not has_ident(operation):

@@ -13,7 +13,7 @@ from typing import Any, Literal
 from pydantic import TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema
 
-from clusterd.control.operation import Operation
+from clusterd.control.requests.base import Operation
 
 Schema = dict[str, Any]
 _REFERENCE = "#/components/schemas/"
@@ -47,7 +47,7 @@ class _Generator(GenerateJsonSchema):
 class Schemas:
     """The schemas of some operations. components: name -> schema of each type that others refer to."""
 
-    def __init__(self, operations: Sequence[Operation[Any]]) -> None:
+    def __init__(self, operations: Sequence[Operation]) -> None:
         mode: Literal["validation"] = "validation"
         inputs = [
             ((operation.name, kind), mode, TypeAdapter(shape))
@@ -64,10 +64,10 @@ class Schemas:
                 _describe_fields(part)
                 _encode_data(part)
 
-    def result(self, operation: Operation[Any]) -> Schema:
+    def result(self, operation: Operation) -> Schema:
         return self._found[operation.name, "result"]
 
-    def arguments(self, operation: Operation[Any]) -> Schema:
+    def arguments(self, operation: Operation) -> Schema:
         """Return a copy of the schema of an operation's arguments, without the operation id in a header."""
         schema = self._found[operation.name, "arguments"]
         if "$ref" in schema:

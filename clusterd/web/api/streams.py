@@ -20,8 +20,8 @@ from starlette.types import Receive, Scope, Send
 from clusterd.client import ClientError, Failed, LimitExceeded, UsageError
 from clusterd.client.aioconnection import AsyncConnection
 from clusterd.client.protocol import connection_error, event_of
-from clusterd.control.operation import Operation
-from clusterd.control.operations import FS_WATCH
+from clusterd.control.requests.base import Operation
+from clusterd.control.requests.files import WatchFiles
 from clusterd.web.api.arguments import check, parse_query, read_query
 from clusterd.web.api.gateway import subscribe
 from clusterd.web.api.refusals import HEADERS, history_gone
@@ -32,7 +32,7 @@ MAX_STREAMS, MAX_OF_USER = 80, 20
 """Maximum number of streams of all users, and of one. Each occupies a connection to the daemon, as pages do."""
 
 
-async def open_stream(path: str, request: Request, operation: Operation[Any], opened: Counter[str]) -> Response:
+async def open_stream(path: str, request: Request, operation: Operation, opened: Counter[str]) -> Response:
     """Return a stream of an operation's events. Raises ClientError and Refusal.
 
     path:   the daemon's socket.
@@ -40,14 +40,14 @@ async def open_stream(path: str, request: Request, operation: Operation[Any], op
     """
     query = read_query(request)
     last = request.headers.get("last-event-id")
-    if operation is FS_WATCH and last:
+    if operation is WatchFiles.operation and last:
         query["revision"] = [last]
     arguments = parse_query(operation, query, {})
     check(operation, arguments)
     try:
         connection, started = await subscribe(path, request, operation, arguments)
     except (Failed, UsageError) as error:
-        if operation is not FS_WATCH:
+        if operation is not WatchFiles.operation:
             raise
         # The changes are no longer stored, or the revision is ahead of this node's tree.
         raise history_gone(error) from None

@@ -12,7 +12,8 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, ClientError
-from clusterd.control.requests import MAX_CODE, MAX_SECRET, TOTP_KEY
+from clusterd.control.requests.base import MAX_CODE, MAX_SECRET
+from clusterd.control.requests.logins import TOTP_KEY
 from clusterd.control.responses.status import Status
 from clusterd.web.callers import COOKIE, start_session
 from clusterd.web.requests import address_of, read_form

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, ClientError, Denied, Failed
-from clusterd.control.requests import MAX_CODE
+from clusterd.control.requests.base import MAX_CODE
 from clusterd.web.callers import COOKIE, end_session, start_session
 from clusterd.web.commands import LAST_SECONDS, Commands
 from clusterd.web.render import THEMES, render

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from pydantic import ValidationError
 
-from clusterd.control.requests import JoinCheck
+from clusterd.control.requests.joining import JoinCheck
 
 
 def join_request(address: str) -> dict[str, Any]:

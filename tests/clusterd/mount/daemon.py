@@ -12,7 +12,7 @@ from cfs.tree.outcome_errors import outcome_error
 from cfs.tree.state import TreeState
 from clusterd.client.errors import from_wire
 from clusterd.control.errors import describe
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.control.tree_steps import mark_of, step
 from clusterd.mount.daemon_client import failure_of
 from clusterd.mount.events import Failure, Fetch, KernelChange

@@ -21,7 +21,8 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.errors import ConfigRefused
-from clusterd.control.requests import JoiningHost, Part
+from clusterd.control.requests.files import Part
+from clusterd.control.requests.joining import JoiningHost
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
 from clusterd.health import running_version
 from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER

@@ -16,7 +16,8 @@ from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.errors import ConfigRefused
-from clusterd.control.requests import JoiningHost, Part
+from clusterd.control.requests.files import Part
+from clusterd.control.requests.joining import JoiningHost
 from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission.admission import Busy, NotAdmitted
 from clusterd.server.admission.checks import CLOCK_LIMIT, DEVICE_LEVEL, check_host, choose_id

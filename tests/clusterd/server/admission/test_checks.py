@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from clusterd.auth.rate_limit import FAILURES, MAX_ADDRESSES, WINDOW, Attempts
-from clusterd.control.requests import JoiningHost
+from clusterd.control.requests.joining import JoiningHost
 from clusterd.server.admission.checks import DEVICE_LEVEL, check_host, choose_id
 from tests.clusterd.config.samples import config_of, three
 

@@ -23,7 +23,7 @@ from clusterd.auth.rate_limit import (
 )
 from clusterd.auth.sessions import LIFETIME, Ticket, issue_ticket
 from clusterd.auth.web_users import ApiToken, secret_digest, token_path, user_file, user_path
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.server.admission import ended_sessions
 from clusterd.server.admission.guesses import FREE_ADDRESSES
 from clusterd.server.admission.login import LINK_LIFETIME

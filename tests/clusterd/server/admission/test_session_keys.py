@@ -9,7 +9,7 @@ import pytest
 from clusterd.auth import password
 from clusterd.auth.sessions import LIFETIME, MAX_AGE, issue_ticket
 from clusterd.auth.web_users import SALT
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.server.admission.login import FINISH_WITHIN
 from clusterd.server.admission.password_check import NotAdmitted
 from tests.clusterd.server.admission.test_admission import NOW

@@ -22,8 +22,8 @@ from clusterd.auth.tokens import token_file, token_path
 from clusterd.auth.totp import STEP, Factor
 from clusterd.auth.web_users import user_file, user_path
 from clusterd.control.errors import CodeRequired
-from clusterd.control.operations import OPERATIONS
-from clusterd.control.requests import ChangeTotp
+from clusterd.control.requests import OPERATIONS
+from clusterd.control.requests.logins import ChangeTotp
 from clusterd.health import running_version
 from clusterd.server.admission import used_codes
 from clusterd.server.admission.join_password import JOIN_TIME

@@ -17,7 +17,7 @@ import pytest
 from cfs.tree.permissions import is_private
 from clusterd.auth.credentials import Authority, Peer, WebUser, peer_of
 from clusterd.client import Client, ClientError, Denied, Failed
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.conftest import ServedNode
 from transport.errors import Refused

@@ -9,7 +9,7 @@ import pytest
 
 from cfs.errors import Conflict, Denied, NoSuchEntry
 from clusterd.control.errors import ConfigRefused
-from clusterd.control.requests import Part
+from clusterd.control.requests.files import Part
 from clusterd.health.problems import NodeReport
 from clusterd.reconfig.tree_requests import PATH
 from clusterd.server.handlers import cluster_problems

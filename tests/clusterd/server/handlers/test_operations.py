@@ -14,7 +14,7 @@ from cfs.tree.outcome_errors import outcome_error
 from cfs.tree.paths import normalize
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.control.errors import CODES, ConfigRefused, describe
-from clusterd.control.operations import OPERATIONS as DECLARED
+from clusterd.control.requests import OPERATIONS as DECLARED
 from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.fake import FakeBackend, FakeClient
 from transport import errors

@@ -17,9 +17,9 @@ from cfs.node_status.log_shares import SHORT
 from clusterd.auth import password, tokens, web_users
 from clusterd.auth.credentials import Authority, Peer, WebUser
 from clusterd.client import Client, ClientError, Denied
-from clusterd.control.operation import Operation
-from clusterd.control.operations import OPERATIONS
-from clusterd.control.requests import NoArguments, WriteLog
+from clusterd.control.requests import OPERATIONS
+from clusterd.control.requests.base import Operation, Request
+from clusterd.control.requests.values import WriteLog
 from clusterd.server.handlers import actions
 from clusterd.server.handlers.record import Record
 from guests.cluster.calls import GROUP
@@ -78,17 +78,16 @@ def kept() -> Recorded:
 
 
 def test_every_operation_that_needs_more_than_reading_is_recorded_or_has_a_reason():
-    assert actions.UNRECORDED.keys() <= OPERATIONS.keys()
     for name, operation in OPERATIONS.items():
         kept = Recorded()
         answer = {"ok": {"files": [], "entries": [], **DONE["ok"]}}
         kept.call(ANNA, name, answer, **({"path": "a"} if name == "fs_discarded_read" else {}))
-        assert bool(kept.texts) == (operation.permission not in ("read", "group") and name not in actions.UNRECORDED)
+        assert bool(kept.texts) == (operation.permission not in ("read", "group") and not operation.unrecorded)
         assert kept.journal == [f"record: {text}" for text in kept.texts], name
 
 
 def test_a_new_operation_is_recorded_by_default(kept: Recorded):
-    on_answer = kept.record.on_request(ROOT, Operation("new", "write", NoArguments, dict), NoArguments())
+    on_answer = kept.record.on_request(ROOT, Operation("new", "write", Request, dict), Request())
     assert on_answer is not None
     on_answer(DONE)
     assert kept.texts == ["root@pam: called new"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from clusterd.control.operations import OPERATIONS
+from clusterd.control.requests import OPERATIONS
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.api.conftest import Program
 from tests.clusterd.web.browser import Browser

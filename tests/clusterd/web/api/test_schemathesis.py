@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from schemathesis import Case, GenerationMode
 from schemathesis.specs.openapi.checks import positive_data_acceptance
 
-from clusterd.control.operations import OPERATIONS
+from clusterd.control.requests import OPERATIONS
 from clusterd.web.api.openapi import BASE, describe
 from tests.clusterd.web.api.conftest import Program
 from tests.clusterd.web.browser import ORIGIN

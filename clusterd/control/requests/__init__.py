@@ -1,0 +1,10 @@
+"""Declares the operations of the local socket, each as a pydantic model of its request with strict validation.
+
+The class holds all that there is to know: name, permission, result, timeout, HTTP route and the words for the record.
+clusterd/server/handlers/operations.py names its handler. docs/internals/wire-protocol.md lists the operations.
+"""
+
+from clusterd.control.requests import cluster, files, groups, joining, logins, network, node, values
+from clusterd.control.requests.base import DECLARED as OPERATIONS
+
+__all__ = ["OPERATIONS", "cluster", "files", "groups", "joining", "logins", "network", "node", "values"]

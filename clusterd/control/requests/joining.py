@@ -1,0 +1,116 @@
+"""Declares the operations of joining hosts, which the web service forwards."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated
+
+from pydantic import Field, model_validator
+
+from clusterd.config.values import is_address, parse_ip
+from clusterd.control.codes import CHANGE_TIMEOUT
+from clusterd.control.requests.base import MAX_CODE, MAX_PAGE, MAX_SECRET, Change, Request, Seconds, operation
+from clusterd.control.responses import cluster, network
+from transport.ids import MAX_LINKS, MAX_NODE_ID, NodeId
+
+NODE_NAME = "^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$"
+
+
+def _is_ip(text: str) -> bool:
+    return is_address(text) and parse_ip(text) is not None
+
+
+@dataclass(frozen=True, slots=True)
+class JoiningHost:
+    """The properties of a joining host, as reported by that host.
+
+    links:    link -> the host's address on that link.
+    identity: the public half of the host's identity key; empty if the host is only being checked.
+    nodeid:   None if the cluster should choose it.
+    skew:     seconds by which the host's clock is ahead of this node's.
+    guests:   ids of virtual machines and containers configured on the host.
+    level:    the highest store level that the host supports (cfs/limits.py); 0 if it does not report it.
+    """
+
+    name: str
+    links: Mapping[int, str]
+    identity: bytes = b""
+    nodeid: NodeId | None = None
+    version: str = ""
+    skew: float = 0.0
+    guests: tuple[int, ...] = ()
+    level: int = 0
+
+
+@operation("join_check", "web", cluster.JoinCheck, unrecorded="only checks")
+class JoinCheck(Request):
+    """Check whether a host can join.
+
+    address: the address from which the host connected.
+    secret:  a one-time token or the cluster's password.
+    code:    from the second factor of `admin`, if the secret is the password.
+    links:   link -> IP address, which is written to corosync.conf and used without a name lookup.
+    skew:    seconds by which the host's clock is ahead of this node's.
+    """
+
+    timeout: Seconds = 10.0
+    address: str = Field(max_length=64)
+    secret: str = Field(max_length=MAX_SECRET, repr=False)
+    code: str = Field(default="", max_length=MAX_CODE, repr=False)
+    name: str = Field(pattern=NODE_NAME, max_length=63)
+    links: dict[str, Annotated[str, Field(max_length=64)]] = Field(max_length=MAX_LINKS)
+    identity: str = Field(default="", pattern="^([0-9a-f]{64})?$")
+    nodeid: int | None = Field(default=None, ge=1, le=MAX_NODE_ID)
+    version: str = Field(max_length=64)
+    skew: float
+    guests: list[int] = Field(default_factory=list, max_length=MAX_PAGE)
+    level: int = Field(default=0, ge=0, le=255)
+
+    @model_validator(mode="after")
+    def _addresses(self) -> JoinCheck:
+        for link, address in self.links.items():
+            if not (link.isdecimal() and link.isascii() and int(link) < MAX_LINKS) or not _is_ip(address):
+                raise ValueError(f"links: expected a link number and its IP address, not {link!r}: {address!r}")
+        return self
+
+    def joining_host(self) -> JoiningHost:
+        links = {int(link): address for link, address in sorted(self.links.items())}
+        identity = bytes.fromhex(self.identity)
+        guests = tuple(self.guests)
+        return JoiningHost(self.name, links, identity, self.nodeid, self.version, self.skew, guests, self.level)
+
+
+@operation("join_measure", "web", network.Probes, unrecorded="only measures")
+class JoinMeasure(JoinCheck):
+    """Measure the paths to the joining host.
+
+    probe: the secret, in hex, with which probes to the host must be signed.
+    """
+
+    timeout: Seconds = CHANGE_TIMEOUT
+    probe: str = Field(pattern="^([0-9a-f]{2}){10,64}$", repr=False)
+
+
+@operation("join", "web", cluster.Joined, unrecorded="writes its own entry, with the node's id")
+class Join(JoinCheck, Change):
+    """Add the joining host to the cluster.
+
+    ticket: a secret that allows the host to cancel its join.
+    by:     the user who started the join on the host.
+    force:  whether to ignore problems that can be overridden.
+    """
+
+    timeout: Seconds = CHANGE_TIMEOUT
+    identity: str = Field(pattern="^[0-9a-f]{64}$")
+    ticket: str = Field(min_length=32, max_length=64, repr=False)
+    by: str = Field(default="", max_length=128)
+    force: bool = False
+
+
+@operation("join_back", "web", cluster.TakenBack, unrecorded="writes its own entry")
+class JoinBack(Change):
+    """Cancel a join, with the ticket that the host has chosen for it."""
+
+    name: str = Field(pattern=NODE_NAME, max_length=63)
+    ticket: str = Field(max_length=64, repr=False)
