@@ -13,8 +13,8 @@ from functools import partial
 from clusterd import __version__
 from clusterd.cli.command import Argument, Command, Option
 from clusterd.cli.context import CommandContext
+from clusterd.cli.pvecm import syntax
 from clusterd.cli.roff import Page
-from clusterd.cli.specs import pvecm_command
 from clusterd.client.errors import Failed
 from clusterd.config.defaults import CONFIG_FILE, STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -187,7 +187,7 @@ def clusterd_qnetd() -> Page:
 
 
 def pvecm() -> Page:
-    from clusterd.cli.specs.pvecm import COMMANDS
+    from clusterd.cli.pvecm.commands import COMMANDS
 
     page = Page("pvecm", SECTION, __version__, "manage a cluster with the command line of Proxmox VE")
     page.heading("SYNOPSIS")
@@ -213,7 +213,7 @@ def pvecm() -> Page:
     return finish_page(page)
 
 
-def add_proxmox_commands(page: Page, commands: Iterable[pvecm_command.Command]) -> None:
+def add_proxmox_commands(page: Page, commands: Iterable[syntax.Command]) -> None:
     page.heading("COMMANDS")
     for command in commands:
         page.entry(command.usage, command.help)

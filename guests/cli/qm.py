@@ -14,7 +14,7 @@ from clusterd.cli.output import printable, write
 from clusterd.cli.process import run_and_exit
 from clusterd.cli.pvecm import usage
 from clusterd.cli.pvecm.__main__ import main
-from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter, integer
+from clusterd.cli.pvecm.syntax import Command, Failure, Parameter, integer
 from guests.cli.session import Session, command
 from guests.cluster import tree
 from guests.cluster.overview import read_overview

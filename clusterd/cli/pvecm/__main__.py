@@ -12,9 +12,9 @@ from typing import NoReturn
 
 from clusterd.cli.output import OutputLost, final_status, write_stderr
 from clusterd.cli.process import run_and_exit
+from clusterd.cli.pvecm.commands import COMMANDS
 from clusterd.cli.pvecm.parse import find, parse
-from clusterd.cli.specs.pvecm import COMMANDS
-from clusterd.cli.specs.pvecm_command import Command, Failure
+from clusterd.cli.pvecm.syntax import Command, Failure
 from clusterd.host import extensions
 
 

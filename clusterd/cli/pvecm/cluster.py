@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.cli.output import printable, write, write_stderr
 from clusterd.cli.pvecm.clusterctl import clusterctl
 from clusterd.cli.pvecm.status import connect
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.pvecm.syntax import Failure
 from clusterd.client.errors import UsageError
 
 if TYPE_CHECKING:

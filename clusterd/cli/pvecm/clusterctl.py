@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clusterd.cli.main import call
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.pvecm.syntax import Failure
 from clusterd.client.errors import ClientError
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clusterd.cli.pvecm.status import NO_DAEMON, connect
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.pvecm.syntax import Failure
 from clusterd.client.errors import ClientError, Denied, Failed, NoDaemon, UsageError
 
 

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from clusterd.cli.output import write
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.pvecm.syntax import Failure
 from clusterd.config.authkey import NEW_KEY, make_authkey
 
 

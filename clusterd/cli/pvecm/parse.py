@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from clusterd.cli.specs.pvecm import COMMANDS
-from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter, boolean
+from clusterd.cli.pvecm.commands import COMMANDS
+from clusterd.cli.pvecm.syntax import Command, Failure, Parameter, boolean
 
 
 def find(words: list[str], commands: Sequence[Command] = COMMANDS) -> tuple[Command, list[str]]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from clusterd.cli.output import write
 from clusterd.cli.pvecm.clusterctl import clusterctl
 from clusterd.cli.pvecm.status import cluster_status
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.pvecm.syntax import Failure
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from clusterd.admin.audit import find_origin
 from clusterd.cli.output import write, write_stderr
 from clusterd.cli.pvecm import render
-from clusterd.cli.specs.pvecm_command import Failure
+from clusterd.cli.pvecm.syntax import Failure
 from clusterd.client import Client, NoDaemon
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import DEFAULT_SOCKET

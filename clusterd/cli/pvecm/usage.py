@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from clusterd.cli.output import write
-from clusterd.cli.specs.pvecm import COMMANDS
-from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter
+from clusterd.cli.pvecm.commands import COMMANDS
+from clusterd.cli.pvecm.syntax import Command, Failure, Parameter
 
 
 def overview(commands: Sequence[Command]) -> str:

@@ -19,7 +19,7 @@ from clusterd.cli.grammar import COMMANDS
 from clusterd.cli.main import main
 from clusterd.cli.parse import parse
 from clusterd.cli.pvecm.__main__ import main as pvecm
-from clusterd.cli.specs.pvecm import COMMANDS as PVECM
+from clusterd.cli.pvecm.commands import COMMANDS as PVECM
 from clusterd.client import Client, NoDaemon, Timeout
 from clusterd.control import frames, sockets
 from clusterd.host import local_arbiter as local_client

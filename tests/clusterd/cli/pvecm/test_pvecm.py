@@ -18,9 +18,9 @@ from clusterd.admin import audit
 from clusterd.cli.pvecm import qdevice
 from clusterd.cli.pvecm import status as status_command
 from clusterd.cli.pvecm.__main__ import main
+from clusterd.cli.pvecm.commands import COMMANDS
 from clusterd.cli.pvecm.parse import parse
-from clusterd.cli.specs.pvecm import COMMANDS
-from clusterd.cli.specs.pvecm_command import Command, Failure, Parameter, integer
+from clusterd.cli.pvecm.syntax import Command, Failure, Parameter, integer
 from clusterd.client import Client
 from tests.clusterd.conftest import ServedNode
 from transport.errors import NoQuorum, OutcomeUnknown, Refused

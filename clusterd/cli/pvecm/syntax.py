@@ -1,4 +1,4 @@
-"""Defines the types of pvecm's command table (pvecm.py), and converters that use Proxmox VE's error messages."""
+"""Defines the types of pvecm's command table (commands.py), and converters that use Proxmox VE's error messages."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Command(NamedTuple):
     arguments: tuple[Parameter, ...] = ()
     options: tuple[Parameter, ...] = ()
     program: str = "pvecm"
-    package: str = "clusterd"
+    package: str = "clusterd.cli"
 
     @property
     def usage(self) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clusterd.cli.specs.pvecm_command import Command, Parameter, cluster_name, integer, link_address
+from clusterd.cli.pvecm.syntax import Command, Parameter, cluster_name, integer, link_address
 
 LINKS = tuple(
     Parameter(
