@@ -154,7 +154,7 @@ class StoreStatus:
     epoch: str
     kind: str | None
     held_only_by: tuple[NodeId, ...]
-    data_set: dict[NodeId, int]
+    voter_set: dict[NodeId, int]
     learners: tuple[NodeId, ...]
     era: int
     log_index: int

@@ -45,7 +45,7 @@ from cfs.replication.primary import Primary, has_majority
 from cfs.replication.replica_view import ReplicaView
 from cfs.replication.ring_session import ReplicaContext, RingSession
 from cfs.replication.short_reports import read_marks
-from cfs.replication.voters import DataSetProposer
+from cfs.replication.voters import VoterSetProposer
 from cfs.replication.witness import DeviceVote, QuorumDevice
 from cfs.tree.operations import ApplyResult, Kind, Operation
 from cfs.tree.outcome_errors import expired_error
@@ -89,7 +89,7 @@ class Replica(ReplicaView):
         """True if there has been no input since next_event() returned None, so no event can be pending."""
         self._events: deque[Event] = deque()
         self._last_turn = now  # when incremental work was last done
-        self._data_set = DataSetProposer(me)
+        self._voter_set = VoterSetProposer(me)
         self._device = QuorumDevice(me)
         self._seen_claims: dict[NodeId, Mark] = {}  # the highest claim of each other member, on any ring
         self._pending = PendingRequests(settings, self._holders, self._is_kept, self._report)
@@ -104,7 +104,7 @@ class Replica(ReplicaView):
             settings=settings,
             store=self._store,
             pending=self._pending,
-            data_set=self._data_set,
+            voter_set=self._voter_set,
             device=self._device,
             seen_claims=self._seen_claims,
             events=self._events,
@@ -148,7 +148,7 @@ class Replica(ReplicaView):
             self._pending.reads.restart()
             self._recovery.on_configuration(change, self.disk_trouble(), now)
             may_tie = self._device.configured and self._store.health is wire.Health.GOOD
-            if may_tie and not has_majority(change.members, self.log.data_sets(self.committed)):
+            if may_tie and not has_majority(change.members, self.log.voter_sets(self.committed)):
                 self._store.durability.probe(now)  # the arbiter must not record a half that cannot write
         self._update()
 
@@ -218,8 +218,8 @@ class Replica(ReplicaView):
     def set_nodes(self, votes: dict[NodeId, int], now: float) -> None:
         """Set the configured nodes and their votes. The voter set is adjusted to match, one node at a time."""
         self._on_input(now)
-        changed, self._data_set.nodes = self._data_set.nodes != votes, dict(votes)
-        self._data_set.check_again()
+        changed, self._voter_set.nodes = self._voter_set.nodes != votes, dict(votes)
+        self._voter_set.check_again()
         if changed:
             self._session.report_again()
         self._update()
@@ -277,14 +277,14 @@ class Replica(ReplicaView):
         self._wanted_level = self._session.wanted_level = max(level, self._wanted_level)
         self._update()
 
-    def lower_data_set(self, members: frozenset[NodeId] | None, now: float) -> None:
+    def lower_voter_set(self, members: frozenset[NodeId] | None, now: float) -> None:
         """Remove absent nodes from the voter set, to support last_man_standing and allow_downscale.
 
         members: the nodes to keep even while they are absent; None to keep all configured nodes.
         """
         self._on_input(now)
-        self._data_set.lowered = members
-        self._data_set.check_again()
+        self._voter_set.lowered = members
+        self._voter_set.check_again()
         self._update()
 
     def propose(self, operation: Operation, now: float, for_others: bool = False) -> None:
@@ -522,7 +522,7 @@ class Replica(ReplicaView):
         Writes of a narrow epoch are committed only for its members. After a membership change, they are kept only if
         the new leader has them.
         """
-        return (self._primary.opened and self._session.catchup.whole) or not self.log.is_narrow(index)
+        return (self._primary.opened and self._session.catchup.caught_up) or not self.log.is_narrow(index)
 
     def _holders(self, index: int) -> tuple[NodeId, ...]:
         """Return the nodes known to have the log up to `index` on disk. The index must be visible on this node."""

@@ -62,8 +62,8 @@ class VotingNodes:
     @property
     def ways(self) -> tuple[tuple[int, NodeId], ...]:
         """The ways to reach a majority: votes needed, and the node that must be absent (0 for none)."""
-        whole = (self.expected // 2 + 1, 0)
-        return (whole, (self.expected_without // 2 + 1, self.newcomer)) if self.newcomer else (whole,)
+        of_all = (self.expected // 2 + 1, 0)
+        return (of_all, (self.expected_without // 2 + 1, self.newcomer)) if self.newcomer else (of_all,)
 
     def have_majority(self, members: Collection[NodeId]) -> bool:
         """Return True if these nodes are a majority under this configuration."""

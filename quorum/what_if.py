@@ -25,7 +25,7 @@ from transport.core import SilentLog
 from transport.ids import NodeId
 
 _MOST_SUMS = 2000  # limit on the sums of votes tried for an even split
-Kind = tuple[int, bool]
+VoterKind = tuple[int, bool]
 Ring = tuple[NodeId, ...]
 
 
@@ -97,7 +97,7 @@ class QuorumForecast:
         self.standing = standing
         self.members = tuple(sorted(standing.votes))
         self._name_of = name_of
-        self._known: dict[tuple[bool, tuple[Kind, ...]], Outcome] = {}
+        self._known: dict[tuple[bool, tuple[VoterKind, ...]], Outcome] = {}
         self._quorate: dict[tuple[Ring, bool, Ring], frozenset[NodeId]] = {}
         for self._past in Past:
             present = self._present_electorate(self.members[0])
@@ -113,7 +113,7 @@ class QuorumForecast:
 
     # -- predictions -----------------------------------------------------------------------------------------
 
-    def kind(self, node: NodeId) -> Kind:
+    def kind(self, node: NodeId) -> VoterKind:
         """Return a member's votes and whether it would break a tie. Members that match in both are interchangeable."""
         return self.standing.votes[node], node == self.breaker
 
@@ -191,17 +191,17 @@ class QuorumForecast:
             for votes, part in list(sums.items()):
                 if len(sums) < _MOST_SUMS:
                     sums.setdefault(votes + self.standing.votes[node], (*part, node))
-        whole = sum(self.standing.votes.values())
+        total = sum(self.standing.votes.values())
         parts = [part for part in sums.values() if 0 < len(part) < len(self.members)]
-        one = min(parts, key=lambda part: abs(whole - 2 * sum(self.standing.votes[node] for node in part)))
+        one = min(parts, key=lambda part: abs(total - 2 * sum(self.standing.votes[node] for node in part)))
         return one, tuple(node for node in self.members if node not in one)
 
     def complete(self) -> QuorumForecast:
         """Return the forecast for the cluster with all listed nodes present."""
         votes = self.options.votes
-        whole = self.after_membership(sorted(votes))
+        together = self.after_membership(sorted(votes))
         expected = max(self.standing.expected, sum(votes.values()) + self.options.votes_of_device)
-        standing = ClusterState(votes, expected, whole.quorum, whole.quorate, self.standing.device)
+        standing = ClusterState(votes, expected, together.quorum, together.quorate, self.standing.device)
         return QuorumForecast(self.options, standing, self._name_of)
 
     def nodes_needed_to_return(self) -> int:

@@ -302,13 +302,13 @@ class Endpoint:
         if not self.running:
             return None
         # Read the fields directly, because this runs after every datagram.
-        due, ring, whole = self.links.deadline, self.srp.next_timeout(), self._reassembler.next_timeout()
+        due, ring, reassembly = self.links.deadline, self.srp.next_timeout(), self._reassembler.next_timeout()
         if self.security.deadline < due:
             due = self.security.deadline
         if ring is not None and ring < due:
             due = ring
-        if whole is not None and whole < due:
-            due = whole
+        if reassembly is not None and reassembly < due:
+            due = reassembly
         return due if due < NEVER else None
 
     def handle_timeout(self, now: float) -> None:
@@ -490,11 +490,11 @@ class Endpoint:
         If a path is down and this node has to reject the peer's handshakes, the reason says so.
         """
         rows = self.links.path_rows()
-        for place, row in enumerate(rows):
+        for position, row in enumerate(rows):
             rejection = self.security.rejection(row.peer, now) if row.state == "down" else None
             if rejection is not None:
                 code, text = _REJECTED[rejection]
-                rows[place] = replace(row, reason=text.format(row.name), code=code)
+                rows[position] = replace(row, reason=text.format(row.name), code=code)
         return rows
 
     @property

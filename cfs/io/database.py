@@ -84,13 +84,13 @@ class DatabaseRemains:
 
     entries: those that match their checksums, by path.
     content: these entries and their position; None if the metadata is unreadable.
-    whole:   True if `content` matches the tree's digest, and no other row is damaged.
+    intact:  True if `content` matches the tree's digest, and no other row is damaged.
     lost:    the paths of the other entries, as far as they are known.
     """
 
     entries: dict[str, Entry] = field(default_factory=dict)
     content: DatabaseContent | None = None
-    whole: bool = False
+    intact: bool = False
     lost: list[str] = field(default_factory=list)
 
 
@@ -263,7 +263,7 @@ class Database:
             image = found.content.state
             image.entries = found.entries
             self._load_outcomes_and_uploads(image)
-            found.whole = TreeDigest(image.entries.values()).digest(image.revision) == digest
+            found.intact = TreeDigest(image.entries.values()).digest(image.revision) == digest
         except StoreTooNew:
             raise
         except _UNREADABLE:

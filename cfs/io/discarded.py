@@ -170,7 +170,7 @@ def read_tree(store: Path) -> tuple[dict[str, DiscardedEntry], str]:
     if not store.is_dir():  # a damaged database alone, which earlier versions quarantined
         database = salvage_database(store)
         entries = {path: DiscardedEntry.of(entry) for path, entry in sorted(database.entries.items())}
-        return entries, "" if database.whole else "the database is damaged: files may be missing"
+        return entries, "" if database.intact else "the database is damaged: files may be missing"
     try:
         found = salvage(store, Lineage())
     except StoreTooNew as error:

@@ -425,7 +425,7 @@ def _is_below(path: str, directory: str) -> bool:
 
 
 def _directories_above(path: str) -> list[str]:
-    return [path[:place] for place, letter in enumerate(path) if letter == "/"]
+    return [path[:position] for position, letter in enumerate(path) if letter == "/"]
 
 
 def _subtree(column: str, path: str) -> tuple[str, tuple[str, ...]]:

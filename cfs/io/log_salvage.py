@@ -151,8 +151,8 @@ def _find_flipped_bit(data: bytearray, start: int, seed: int) -> list[int]:
     if magic != MAGIC or end > len(data):
         return []
     difference = zlib.crc32(data[first:end], seed ^ flags) ^ check
-    for place in range(end - 1, first - 1, -1):
+    for position in range(end - 1, first - 1, -1):
         difference = (difference << 8 & 0xFFFFFFFF) ^ _UNDO[difference >> 24]
         if difference < 256 and difference.bit_count() == 1:
-            return [8 * place + difference.bit_length() - 1]
+            return [8 * position + difference.bit_length() - 1]
     return []

@@ -337,8 +337,8 @@ class LogFile:
             kept = self._segments[number:]
             first, size = kept[0].first, sum(segment.size for segment in kept)
             # If a CUT refers to an index in an earlier segment, all segments from there on are needed to read it.
-            whole = min(segment.refers_back_to for segment in kept) >= first - 1
-            if whole and first <= index + 1 and (index + 1 - first >= RETAIN_RECORDS or size >= RETAIN_BYTES):
+            self_contained = min(segment.refers_back_to for segment in kept) >= first - 1
+            if self_contained and first <= index + 1 and (index + 1 - first >= RETAIN_RECORDS or size >= RETAIN_BYTES):
                 break
         else:
             return

@@ -50,14 +50,14 @@ def salvage(generation: Path, origin: Lineage | None) -> Salvage:
     if (level := highest_level(intact)) > LEVEL:  # its operations are unknown here
         raise StoreTooNew(level)
     database = salvage_database(generation / "tree.db", intact)
-    sources = [database.content] if database.content and database.whole else []
+    sources = [database.content] if database.content and database.intact else []
     if origin is not None:
         sources.append(DatabaseContent(StateImage(), START, origin))
     images = [_continue(source, log) for source in sources]
     known = database.content.position.index if database.content else log.commit_index or 1
     # The longest is best. In a tie, the one from the first record keeps the log as a second copy of the tree.
     best = max(images, key=lambda one: (one.end.index, -one.position.index), default=None)
-    if best is None or not (database.whole or best.end == log.end or best.end.index >= known):
+    if best is None or not (database.intact or best.end == log.end or best.end.index >= known):
         best = _piece_together(database, log)
     stranded = [record for record in intact if record.index > best.end.index]
     losses = [best.loss] if best.loss else []

@@ -303,7 +303,7 @@ class Store:
         # Without the marker, the loss of a new segment would go unnoticed.
         if log.newest_segment != segment or any(record.kind is RecordKind.EPOCH for record in records):
             self._deliver_answers()
-            self._try_marker(whole=self._marker is None and any(one.kind is RecordKind.EPOCH for one in records[-1:]))
+            self._try_marker(newest=self._marker is None and any(one.kind is RecordKind.EPOCH for one in records[-1:]))
 
     def _on_mark_commit(self, mark: MarkCommit) -> None:
         self._commit_mark = max(self._commit_mark, mark.index)
@@ -352,7 +352,7 @@ class Store:
         self._damage = ""
         self._pending_delta, self._commit_mark, self._commit_mark_due = None, 0, None
         # The new store is in use now. From here on, an error is a disk failure and does not fail this request.
-        self._try_marker(whole=True)
+        self._try_marker(newest=True)
         try:
             generations.retire_old(self.root, number)  # if this fails, the next start completes it
         except OSError as problem:
@@ -435,24 +435,24 @@ class Store:
                 self._try_marker()
         self._answers.append((request.receipt, error))
 
-    def _try_marker(self, whole: bool = False) -> None:
+    def _try_marker(self, newest: bool = False) -> None:
         """Write the marker. If this fails, the current request still succeeds, because its own data is on disk."""
         try:
             if self._failure is None:
-                self._write_marker(whole=whole)
+                self._write_marker(newest=newest)
         except OSError as problem:
             self._on_disk_error(problem)
 
-    def _write_marker(self, position: LogPosition | None = None, whole: bool = False) -> None:
+    def _write_marker(self, position: LogPosition | None = None, newest: bool = False) -> None:
         """Write the marker.
 
         position: the position to store; None = the end of the log on disk.
-        whole:    True if this position is known to be the newest, even if the old marker names a later one.
+        newest:   True if this position is known to be the newest, even if the old marker names a later one.
         """
         if self._generation is None:
             return
         marker = Marker(self._generation.number, position or self._generation.log.synced_end)
-        if self._rolled_back and not whole and (self._marker is None or marker.order < self._marker.order):
+        if self._rolled_back and not newest and (self._marker is None or marker.order < self._marker.order):
             return
         self._rolled_back = False
         if self._marker is None or marker.order != self._marker.order:

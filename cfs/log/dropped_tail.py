@@ -72,34 +72,36 @@ class _TailReplay:
         self.found: dict[str, DiscardedEntry] = {}
         self._uploads: dict[bytes, tuple[bytes, ...]] = {}
 
-    def replay(self, one: Operation, whole: Operation) -> None:
+    def replay(self, one: Operation, enclosing: Operation) -> None:
         """Apply one operation to the reconstructed entries.
 
-        whole: the transaction that contains `one`, or `one` itself if there is none.
+        enclosing: the transaction that contains `one`, or `one` itself if there is none.
         """
-        time = one.time or whole.time
+        time = one.time or enclosing.time
         match one.kind:
             case Kind.TRANSACTION:
                 for part in one.parts:
                     self.replay(part, one)
             case Kind.PUT:
-                self._put_file(one.path, one.data, whole.writer, time)
+                self._put_file(one.path, one.data, enclosing.writer, time)
             case Kind.WRITE:
-                self._put_file(one.path, self._content_after_write(one), whole.writer, time, one.offset + len(one.data))
+                self._put_file(
+                    one.path, self._content_after_write(one), enclosing.writer, time, one.offset + len(one.data)
+                )
             case Kind.STAGE:
                 self._stage(one)
             case Kind.PUT_STAGED:
                 pieces = ChunkedBytes(self._uploads.pop(one.staging, ()))
                 data = pieces if len(pieces) == one.size else None
-                self._put_file(one.path, data, whole.writer, time, one.size)
+                self._put_file(one.path, data, enclosing.writer, time, one.size)
             case Kind.MKDIR:
                 self.found[one.path] = DiscardedEntry(
-                    path=one.path, type="dir", data=b"", size=0, revision=None, writer=whole.writer, mtime=time
+                    path=one.path, type="dir", data=b"", size=0, revision=None, writer=enclosing.writer, mtime=time
                 )
             case Kind.DELETE:
-                self._delete(one.path, whole.writer, time)
+                self._delete(one.path, enclosing.writer, time)
             case Kind.RENAME:
-                self._rename(one, whole.writer, time)
+                self._rename(one, enclosing.writer, time)
             case _:
                 pass  # changes to times, limits, levels and leases need not be recovered
 

@@ -1,6 +1,6 @@
 """Holds the log in memory: the latest records, the epochs and the voter sets.
 
-A voter set (`DataSet`) consists of the nodes that hold data, and their votes. Invariants between any two calls:
+A voter set (`VoterSet`) consists of the nodes that hold data, and their votes. Invariants between any two calls:
     the records follow `base` and each other without a gap, and their chains match
     two logs whose records at one index have the same epoch are identical up to that index
 
@@ -16,13 +16,13 @@ from cfs import turns
 from cfs.log.records import (
     KEPT_EPOCHS,
     START,
-    DataSet,
     EpochKind,
     EpochRecord,
     Lineage,
     LogPosition,
     LogRecord,
     RecordKind,
+    VoterSet,
 )
 from cfs.turns import Turns, run_to_end
 from transport.errors import WireError
@@ -34,7 +34,7 @@ Mark = tuple[RingId, int]  # an epoch and a log index in it; the greater mark is
 NO_MARK: Mark = (NO_RING, 0)
 Proof = tuple[int, RingId]  # the era and ring of an epoch at whose opening a node had everything on disk
 NO_PROOF: Proof = (0, NO_RING)
-DataSets = tuple[DataSet, tuple[int, DataSet] | None]  # the active voter set; a pending change with its log index
+VoterSets = tuple[VoterSet, tuple[int, VoterSet] | None]  # the active voter set; a pending change with its log index
 
 
 class EpochSpan(NamedTuple):
@@ -76,12 +76,12 @@ class ReplicatedLog:
         self.end = base
         self.size = 0  # bytes of the record bodies in memory
         self._records: list[LogRecord] = []
-        self._base_data_set = lineage.data_set
+        self._base_voter_set = lineage.voter_set
         self._epochs: list[EpochRecord] = list(lineage.epochs)
-        self._data_set_events: list[
-            tuple[int, DataSet | EpochRecord]
+        self._voter_set_events: list[
+            tuple[int, VoterSet | EpochRecord]
         ] = []  # voter set changes, and narrow epochs that cancel them
-        self._data_sets: DataSets | None = None  # computed on demand
+        self._voter_sets: VoterSets | None = None  # computed on demand
 
     # --- records -------------------------------------------------------------------------------------------------
 
@@ -111,11 +111,11 @@ class ReplicatedLog:
                 raise WireError(f"epoch record at index {record.index} has a different ring id or index in its body")
             self._epochs.append(epoch)
             if epoch.kind is EpochKind.NARROW:
-                self._data_set_events.append((record.index, epoch))
-                self._data_sets = None
-        elif record.kind is RecordKind.DATA_SET:
-            self._data_set_events.append((record.index, DataSet.decode(record.body)))
-            self._data_sets = None
+                self._voter_set_events.append((record.index, epoch))
+                self._voter_sets = None
+        elif record.kind is RecordKind.VOTER_SET:
+            self._voter_set_events.append((record.index, VoterSet.decode(record.body)))
+            self._voter_sets = None
         self._records.append(record)
         self.size += len(record.body)
         self.end = record.position
@@ -141,8 +141,8 @@ class ReplicatedLog:
             self.end = self._records[-1].position if self._records else self.base
             last = self.end.index
             self._epochs = [epoch for epoch in self._epochs if epoch.first_index <= last]
-            self._data_set_events = [mark for mark in self._data_set_events if mark[0] <= last]
-            self._data_sets = None
+            self._voter_set_events = [mark for mark in self._voter_set_events if mark[0] <= last]
+            self._voter_sets = None
         return dropped
 
     def compact(self, upto_index: int) -> None:
@@ -150,9 +150,9 @@ class ReplicatedLog:
         drop = upto_index - self.base.index
         if drop <= 0:
             return
-        self._base_data_set = self.data_set_at(upto_index)
-        self._data_set_events = [mark for mark in self._data_set_events if mark[0] > upto_index]
-        self._data_sets = None
+        self._base_voter_set = self.voter_set_at(upto_index)
+        self._voter_set_events = [mark for mark in self._voter_set_events if mark[0] > upto_index]
+        self._voter_sets = None
         self.base = self._records[drop - 1].position
         self.size -= sum(len(record.body) for record in self._records[:drop])
         del self._records[:drop]
@@ -249,42 +249,42 @@ class ReplicatedLog:
         tail: the other log's newest epochs.
         end:  the other log's last index.
         """
-        mine = {epoch.ring_id: place for place, epoch in enumerate(self._epochs)}
+        mine = {epoch.ring_id: position for position, epoch in enumerate(self._epochs)}
         theirs = end
         for span in reversed(tail):
-            place = mine.get(span.ring_id)
-            if place == 0 and len(self._epochs) >= KEPT_EPOCHS:
+            position = mine.get(span.ring_id)
+            if position == 0 and len(self._epochs) >= KEPT_EPOCHS:
                 return None  # the epochs right after the first are no longer kept
-            if place is not None:
-                last = place + 1 == len(self._epochs)
-                return min(theirs, self.end.index if last else self._epochs[place + 1].first_index - 1)
+            if position is not None:
+                last = position + 1 == len(self._epochs)
+                return min(theirs, self.end.index if last else self._epochs[position + 1].first_index - 1)
             theirs = span.first_index - 1
         return 0 if theirs == 0 else None
 
     # --- voter sets ----------------------------------------------------------------------------------------------
 
-    def data_set_at(self, index: int) -> DataSet:
+    def voter_set_at(self, index: int) -> VoterSet:
         """Return the voter set that is active once the log up to `index` is committed."""
-        active, change = self._data_sets_at(index)
+        active, change = self._voter_sets_at(index)
         return active if change is None else change[1]
 
-    def data_sets(self, committed: int) -> DataSets:
+    def voter_sets(self, committed: int) -> VoterSets:
         """Return the active voter set and the pending change.
 
         The change consists of its log index and the new voter set. It is None if no change is waiting to be committed.
         """
-        if self._data_sets is None:  # cached: needed several times per message, rarely changed
-            self._data_sets = self._data_sets_at(self.end.index)
-        change = self._data_sets[1]
-        return self._data_sets if change is None or change[0] > committed else (change[1], None)
+        if self._voter_sets is None:  # cached: needed several times per message, rarely changed
+            self._voter_sets = self._voter_sets_at(self.end.index)
+        change = self._voter_sets[1]
+        return self._voter_sets if change is None or change[0] > committed else (change[1], None)
 
-    def _data_sets_at(self, upto: int) -> DataSets:
+    def _voter_sets_at(self, upto: int) -> VoterSets:
         """Return the voter set before the last change up to index `upto`, and that change."""
-        active = self._base_data_set
-        pending: tuple[int, DataSet] | None = None
-        for index, mark in self._data_set_events:
+        active = self._base_voter_set
+        pending: tuple[int, VoterSet] | None = None
+        for index, mark in self._voter_set_events:
             if isinstance(mark, EpochRecord):
-                if pending is not None and pending[1].version > mark.data_set:
+                if pending is not None and pending[1].version > mark.voter_set:
                     pending = None  # a narrow epoch cannot complete a change: it keeps the old set
             elif index <= upto:
                 if pending is not None:
@@ -297,4 +297,4 @@ class ReplicatedLog:
         epochs = tuple(epoch for epoch in self._epochs if epoch.first_index <= index)
         if len(epochs) > KEPT_EPOCHS:
             epochs = (epochs[0], *epochs[-KEPT_EPOCHS + 1 :])
-        return Lineage(epochs, self.data_set_at(index))
+        return Lineage(epochs, self.voter_set_at(index))

@@ -35,7 +35,7 @@ class RecordKind(IntEnum):
 
     OPERATION = 1  # cfs.tree.operations.Operation
     EPOCH = 2  # EpochRecord: the opening of a primary
-    DATA_SET = 3  # DataSet: the nodes that hold data, and their votes
+    VOTER_SET = 3  # VoterSet: the nodes that hold data, and their votes
 
 
 _KINDS = {int(kind): kind for kind in RecordKind}
@@ -141,7 +141,7 @@ class EpochRecord:
     ring_id:     identifies the epoch.
     parent:      the epoch that it continues; NO_RING for the first.
     first_index: the log index of this record.
-    data_set:    the version of the active voter set.
+    voter_set:    the version of the active voter set.
     era:         raised only by a recovery that an operator confirmed.
     holders:     sorted ids of the members that had the state on disk when the epoch was opened.
     """
@@ -149,14 +149,14 @@ class EpochRecord:
     ring_id: RingId
     parent: RingId
     first_index: int
-    data_set: int
+    voter_set: int
     kind: EpochKind
     era: int
     holders: tuple[NodeId, ...]
 
     def encode(self) -> bytes:
         writer = Writer().raw(encode_ring_id(self.ring_id)).raw(encode_ring_id(self.parent))
-        writer.u64(self.first_index).u64(self.data_set).u8(self.kind).u32(self.era).u16(len(self.holders))
+        writer.u64(self.first_index).u64(self.voter_set).u8(self.kind).u32(self.era).u16(len(self.holders))
         for holder in self.holders:
             writer.u16(holder)
         return writer.done()
@@ -165,7 +165,7 @@ class EpochRecord:
     def read(cls, reader: Reader) -> EpochRecord:
         """Read an encoded epoch record. Raises WireError."""
         ring_id, parent = read_ring_id(reader), read_ring_id(reader)
-        first, data_set = read_number(reader), read_number(reader)
+        first, voter_set = read_number(reader), read_number(reader)
         kind, era, count = reader.u8(), reader.u32(), _read_count(reader)
         holders = tuple(reader.u16() for _ in range(count))
         if kind not in frozenset(EpochKind):
@@ -174,7 +174,7 @@ class EpochRecord:
             ring_id=ring_id,
             parent=parent,
             first_index=first,
-            data_set=data_set,
+            voter_set=voter_set,
             kind=EpochKind(kind),
             era=era,
             holders=holders,
@@ -190,7 +190,7 @@ class EpochRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class DataSet:
+class VoterSet:
     """A voter set: the nodes that hold data, and their votes.
 
     version: incremented by each change; 0 = never set.
@@ -206,7 +206,7 @@ class DataSet:
         return writer.done()
 
     @classmethod
-    def read(cls, reader: Reader) -> DataSet:
+    def read(cls, reader: Reader) -> VoterSet:
         """Read an encoded voter set. Raises WireError."""
         version, count = read_number(reader), _read_count(reader)
         votes: dict[NodeId, int] = {}
@@ -218,8 +218,8 @@ class DataSet:
         return cls(version, votes)
 
     @classmethod
-    def decode(cls, data: bytes) -> DataSet:
-        """Decode the body of a DATA_SET record. Raises WireError."""
+    def decode(cls, data: bytes) -> VoterSet:
+        """Decode the body of a VOTER_SET record. Raises WireError."""
         reader = Reader(data)
         made = cls.read(reader)
         reader.expect_end()
@@ -231,10 +231,10 @@ class Lineage:
     """The history of a tree at a log position: its epochs, oldest first, and the active voter set."""
 
     epochs: tuple[EpochRecord, ...] = ()
-    data_set: DataSet = field(default_factory=DataSet)
+    voter_set: VoterSet = field(default_factory=VoterSet)
 
     def encode(self) -> bytes:
-        writer = Writer().raw(self.data_set.encode()).u32(len(self.epochs))
+        writer = Writer().raw(self.voter_set.encode()).u32(len(self.epochs))
         for epoch in self.epochs:
             writer.raw(epoch.encode())
         return writer.done()
@@ -245,12 +245,12 @@ class Lineage:
         if len(data) > MAX_LINEAGE:
             raise WireError(f"lineage too large: {len(data)} bytes (maximum {MAX_LINEAGE})")
         reader = Reader(data)
-        data_set, count = DataSet.read(reader), reader.u32()
+        voter_set, count = VoterSet.read(reader), reader.u32()
         if count > KEPT_EPOCHS:
             raise WireError(f"lineage: too many epochs: {count} (maximum {KEPT_EPOCHS})")
         epochs = tuple(EpochRecord.read(reader) for _ in range(count))
         reader.expect_end()
-        return cls(epochs, data_set)
+        return cls(epochs, voter_set)
 
 
 def encode_ring_id(ring: RingId) -> bytes:

@@ -119,10 +119,10 @@ class NodeLog:
     def add(self, number: int, data: bytes) -> bool:
         """Add an encoded entry. Return False if the entry is already present or too old."""
         entry = (number, self._node, data)
-        place = bisect_left(self._entries, entry)
-        if place < len(self._entries) and self._entries[place] == entry:
+        position = bisect_left(self._entries, entry)
+        if position < len(self._entries) and self._entries[position] == entry:
             return False
-        self._entries.insert(place, entry)
+        self._entries.insert(position, entry)
         self.size += len(data)
         self._digest += _hash(data)
         dropped = self._shares.add(entry)
@@ -138,8 +138,8 @@ class NodeLog:
         Entries with the same number stay together.
         """
         found: list[StoredEntry] = []
-        for place in range(bisect_right(self._entries, number, key=_number), len(self._entries)):
-            entry = self._entries[place]
+        for position in range(bisect_right(self._entries, number, key=_number), len(self._entries)):
+            entry = self._entries[position]
             if size <= 0 and entry[0] != found[-1][0]:
                 break
             found.append(entry)
@@ -148,8 +148,8 @@ class NodeLog:
 
     def newest(self, since: int, matches: Callable[[bytes], bool]) -> Iterator[StoredEntry]:
         """Yield the entries that match, newest first. since: the lowest number to yield."""
-        for place in range(len(self._entries) - 1, bisect_left(self._entries, since, key=_number) - 1, -1):
-            entry = self._entries[place]
+        for position in range(len(self._entries) - 1, bisect_left(self._entries, since, key=_number) - 1, -1):
+            entry = self._entries[position]
             if matches(entry[2]):
                 yield entry
 

@@ -146,12 +146,14 @@ class NodeSample:
         columns = text.split(":")
         try:
             numbers = [float(column) for column in columns[:15]]
-            whole = [int(number) for number in numbers]
+            integers = [int(number) for number in numbers]
         except (ValueError, OverflowError):
             return None
         if len(numbers) < 15:
             return None
-        uptime, sub, time, _, cpus, _, _, memory, memory_used, swap, swap_used, root, root_used, received, sent = whole
+        uptime, sub, time, _, cpus, _, _, memory, memory_used, swap, swap_used, root, root_used, received, sent = (
+            integers
+        )
         load, cpu, iowait = numbers[3], numbers[5], numbers[6]
         return cls(
             uptime=uptime,

@@ -29,8 +29,8 @@ class Availability:
 
     @property
     def open(self) -> bool:
-        """True if a primary is open and this node is whole (see CatchUp)."""
-        return self.session.catchup.whole and self.session.primary.opened
+        """True if a primary is open and this node has caught up."""
+        return self.session.catchup.caught_up and self.session.primary.opened
 
     def write_refusal(self) -> tuple[type[Refused], str] | None:
         """Return the class and text of the error that a write would raise now, or None."""
@@ -39,7 +39,7 @@ class Availability:
             return NoQuorum, reason
         if self.disk_trouble():
             return DiskFailed, self.disk_trouble()
-        if not self.session.primary.can_commit(self.store.log.data_sets(self.store.committed)):
+        if not self.session.primary.can_commit(self.store.log.voter_sets(self.store.committed)):
             return (
                 DiskFailed,
                 f"too few disks are writable: only those of {name_nodes(self.session.primary.ready)}",
@@ -77,9 +77,9 @@ class Availability:
             return refusal
         if catchup.excluded:
             return "this node's store will be resynced once a data majority is present"
-        if not catchup.whole and self.disk_trouble():
+        if not catchup.caught_up and self.disk_trouble():
             return self.disk_trouble()
-        if not catchup.whole:
+        if not catchup.caught_up:
             if catchup.retry_at is not None:
                 return "this node could not catch up (see its log) and retries twice a minute"
             return "this node is catching up"
@@ -109,7 +109,7 @@ class Availability:
         if choice is None:
             return None
         if choice.leader is None:
-            return choice.reason if choice.data_set.votes else ""
+            return choice.reason if choice.voter_set.votes else ""
         return self.session.device.refusal(primary, self.store.log)
 
     def state_name(self) -> str:
@@ -124,10 +124,10 @@ class Availability:
         primary, store, opened = self.session.primary, self.store, self.open
         state, log, choice = store.state, store.log, primary.choice
         refusal = self.write_refusal()
-        data_sets = log.data_sets(store.committed)
-        data_set = data_sets[0]
+        voter_sets = log.voter_sets(store.committed)
+        voter_set = voter_sets[0]
         # The half that the arbiter voted for is a majority once enough of the other half has been removed.
-        has_become_majority = primary.witnessed and has_majority(primary.holders, data_sets)
+        has_become_majority = primary.witnessed and has_majority(primary.holders, voter_sets)
         holders = [n for n, claim in primary.claims.items() if claim >= state.index] if opened else [self.me]
         unreadable = store.read_refusal()
         return StoreStatus(
@@ -146,8 +146,8 @@ class Availability:
             epoch=str(primary.ring if opened else log.end.epoch),
             kind=None if not opened else "majority" if has_become_majority else primary.kind,
             held_only_by=primary.only_holders if opened and not has_become_majority else (),
-            data_set=dict(data_set.votes),
-            learners=tuple(n for n in primary.members if n not in data_set.votes or n not in primary.ready),
+            voter_set=dict(voter_set.votes),
+            learners=tuple(n for n in primary.members if n not in voter_set.votes or n not in primary.ready),
             era=log.era,
             log_index=log.end.index,
             committed_index=store.committed,

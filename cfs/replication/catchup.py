@@ -30,18 +30,18 @@ RETRY_DELAY = 30.0  # seconds between further requests; the cause, such as a ful
 class CatchUp:
     """Receives and sends transfers on this node.
 
-    whole:    True if this node's log equals the leader's at the current position in the total order.
-    complete: True if the transfer has been applied, and only the kept records remain to be appended.
-    kept:     the records logged since START; None before START and once this node is whole.
-    requests: number of transfers requested since the leader was chosen.
-    retry_at: the time of the next request, if this node must wait; otherwise None.
+    caught_up: True if this node's log equals the leader's at the current position in the total order.
+    complete:  True if the transfer has been applied, and only the kept records remain to be appended.
+    kept:      the records logged since START; None before START and once this node has caught up.
+    requests:  number of transfers requested since the leader was chosen.
+    retry_at:  the time of the next request, if this node must wait; otherwise None.
     """
 
     def __init__(
         self, me: NodeId, primary: Primary, store: LocalStore, send: Callable[[wire.Message], None], logger: Logger
     ) -> None:
         self.me = me
-        self.whole = False
+        self.caught_up = False
         self.complete = False
         self.requests = 0
         self.retry_at: float | None = None
@@ -83,7 +83,7 @@ class CatchUp:
         if (
             choice is None
             or choice.leader is None
-            or self.whole
+            or self.caught_up
             or self._requested
             or store.durability.is_unavailable(now)
         ):
@@ -101,13 +101,13 @@ class CatchUp:
                 ring_id=primary.ring,
                 parent=NO_RING,
                 first_index=0,
-                data_set=choice.data_set.version,
+                voter_set=choice.voter_set.version,
                 kind=choice.kind,
                 era=0,
                 holders=(),
             )
             self.kept = KeptRecords()
-            store.create_first(Lineage((first,), choice.data_set), now)
+            store.create_first(Lineage((first,), choice.voter_set), now)
             return
         sums = b"".join(store.state.bucket_sums())
         log = store.log
@@ -117,7 +117,7 @@ class CatchUp:
         self._send(self._need)
 
     def keep_record(self, kind: RecordKind, body: bytes) -> None:
-        """Keep a record logged while this node is not whole."""
+        """Keep a record logged while this node has not caught up."""
         if self.kept is not None and not self.kept.keep(kind, body):
             self._logger.warning("store: too many writes while catching up: starting over")
             self.restart()
@@ -128,16 +128,16 @@ class CatchUp:
         self._requested = self.complete = False
 
     def take_kept(self) -> list[tuple[RecordKind, bytes]]:
-        """Remove and return the kept records to append in this turn. Once none are left, this node is whole."""
+        """Remove and return the kept records to append in this turn. Once none are left, this node has caught up."""
         kept = self.kept.take_records(turns.ENTRIES) if self.kept is not None else []
         if self.kept is None or not self.kept.records:
-            self.whole = True
+            self.caught_up = True
             self.complete = False
             self._receiver, self.kept, self._need = None, None, None
         return kept
 
     def on_fell_behind(self) -> None:
-        self.whole, self._requested = False, False
+        self.caught_up, self._requested = False, False
 
     # --- turns ---------------------------------------------------------------------------------------------------
 
@@ -239,7 +239,7 @@ class CatchUp:
     def _can_send(self, quorate: bool) -> bool:
         primary = self._primary
         return (
-            self.whole
+            self.caught_up
             and bool(primary.needs)
             and primary.transfer_source() == self.me
             and (quorate or not primary.narrow)
@@ -254,7 +254,7 @@ class CatchUp:
         primary, log = self._primary, self._store.log
         fork = log.last_common_index(need.tail, need.end.index)
         by_log = (
-            not need.whole
+            not need.everything
             and fork is not None
             and fork >= max(need.applied, log.base.index)
             and (fork < need.end.index or log.position_at(fork) == need.end)
@@ -272,7 +272,7 @@ class CatchUp:
             return
         primary.transfer_number, primary.target, primary.source = start.number, start.target, sender
         self._sender = TransferSender(start, need, store.state, store.log, store.committed) if mine else None
-        if start.target == self.me and self._need is not None and not self.whole and not self.complete:
+        if start.target == self.me and self._need is not None and not self.caught_up and not self.complete:
             base = store.log.position_at(start.after)
             self._receiver, self.kept = TransferReceiver(start, self._need, store.state, base), KeptRecords()
             self._work = None

@@ -1,6 +1,6 @@
 """Compares the trees of all members periodically, not only on membership changes (docs/reference/guarantees.md, S4).
 
-When COMPARE is delivered, the logs of all whole members (see CatchUp) end at the same index. Each of these members
+When COMPARE is delivered, the logs of all members that have caught up end at the same index. Each of these members
 sends the digest of its tree at exactly that index. Once all digests have arrived, the most common one counts as
 correct. In a tie, the digest from the node with the lowest id wins. All members reach the same result. A member with a
 different tree replaces it. See docs/internals/store-protocol.md, "Comparing trees".
@@ -43,28 +43,28 @@ class TreeComparison:
         self._expected: frozenset[NodeId] = frozenset()
         self._digests: dict[NodeId, bytes] = {}
 
-    def due(self, whole: bool) -> float | None:
+    def due(self, caught_up: bool) -> float | None:
         """Return the time at which this node must send COMPARE, or None.
 
         The ready member with the lowest id sends COMPARE if anything has been written since the last comparison.
         """
         primary = self._primary
-        if not whole or self._compare_sent or not primary.opened or self._store.state.index <= self.index:
+        if not caught_up or self._compare_sent or not primary.opened or self._store.state.index <= self.index:
             return None
         return self._last_compare + COMPARE_INTERVAL if _is_lowest(self.me, primary.ready) else None
 
-    def update(self, whole: bool, now: float) -> None:
+    def update(self, caught_up: bool, now: float) -> None:
         """Send COMPARE if it is due, and this node's digest once its tree has reached the comparison's index."""
-        due = self.due(whole)
+        due = self.due(caught_up)
         if due is not None and now >= due:
             self._last_compare, self._compare_sent = now, True
             self._send(wire.Compare())
         digest = self._store.sampled_digest
-        if self._answer_pending and whole and digest is not None:
+        if self._answer_pending and caught_up and digest is not None:
             self._answer_pending = False
             self._send(wire.Tree(self.index, digest))
 
-    def on_compare(self, sender: NodeId, whole: bool, end: int, now: float) -> None:
+    def on_compare(self, sender: NodeId, caught_up: bool, end: int, now: float) -> None:
         """Start a comparison. Only members that are currently ready take part.
 
         end: index of the last record in this node's log.
@@ -77,14 +77,14 @@ class TreeComparison:
         self._last_compare = now  # this node may have to send the next COMPARE
         self.index = end
         self._expected, self._digests = frozenset(primary.ready), {}
-        self._answer_pending = whole and self.me in self._expected
+        self._answer_pending = caught_up and self.me in self._expected
         if self._answer_pending:
             self._store.request_sample(end)
 
     def on_tree(self, sender: NodeId, message: wire.Tree) -> tuple[NodeId, ...]:
         """Handle a member's digest. Return the nodes with wrong trees once the last digest has arrived.
 
-        Nodes that have fallen behind in the meantime are ignored. A member that is not whole ignores all digests,
+        Nodes that have fallen behind in the meantime are ignored. A member that has not caught up ignores all digests,
         because its own log ends at a different index.
         """
         if sender not in self._expected or message.index != self.index:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from cfs.log.log import NO_MARK, DataSets, LogRank, ReplicatedLog
+from cfs.log.log import NO_MARK, LogRank, ReplicatedLog, VoterSets
 from cfs.log.records import LogPosition
 from cfs.replication.messages import Health, Ready, Report
 from cfs.replication.primary import Primary
@@ -35,7 +35,7 @@ class StoreForecast:
     era: int
     ready: frozenset[NodeId]
     failed_disks: frozenset[NodeId]
-    sets: DataSets
+    sets: VoterSets
     configured: bool
     has_level: bool
     log: ReplicatedLog = field(compare=False)
@@ -55,7 +55,7 @@ class StoreForecast:
         """Return what a ring of these members would report to the arbiter."""
         primary = self._next_primary(members, ())
         assert primary.choice is not None
-        stores = reported_stores(primary, primary.choice.data_sets)
+        stores = reported_stores(primary, primary.choice.voter_sets)
         assert stores is not None
         return stores
 
@@ -89,7 +89,7 @@ class StoreForecast:
                 end=LogPosition(1, ring),
                 committed=NO_MARK,
                 origin=origin,
-                data_set=self.sets[0],
+                voter_set=self.sets[0],
                 pending=self.sets[1],
                 device=self.configured and self.has_level,
                 unbroken=store.node in unbroken,

@@ -22,7 +22,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from cfs.log.log import NO_MARK, Mark
-from cfs.log.records import START, DataSet, EpochKind, LogPosition
+from cfs.log.records import START, EpochKind, LogPosition, VoterSet
 from cfs.replication.messages import Health, Report
 from transport.ids import NO_RING, NodeId, RingId
 
@@ -38,7 +38,7 @@ class LeaderChoice:
     alarm:       True if an operator must decide.
     first_start: True if no store exists anywhere, so an empty tree is created.
     base:        the end of the leader's log.
-    data_set:    the active voter set in the leader's log.
+    voter_set:    the active voter set in the leader's log.
     pending:     a new voter set that is not known to be committed, with its log index; None if there is none.
     good:        members whose stores count.
     lost:        voters that are present, but whose stores do not count until they are resynced.
@@ -57,8 +57,8 @@ class LeaderChoice:
     era: int = 0
     base: LogPosition = START
     parent: RingId = NO_RING
-    data_set: DataSet = field(default_factory=DataSet)
-    pending: tuple[int, DataSet] | None = None
+    voter_set: VoterSet = field(default_factory=VoterSet)
+    pending: tuple[int, VoterSet] | None = None
     good: frozenset[NodeId] = frozenset()
     lost: frozenset[NodeId] = frozenset()
     committed: int = 0
@@ -67,19 +67,19 @@ class LeaderChoice:
     rolled_back: frozenset[NodeId] = frozenset()
 
     @property
-    def data_sets(self) -> tuple[DataSet, ...]:
+    def voter_sets(self) -> tuple[VoterSet, ...]:
         """The voter sets that must each have a majority present."""
-        return (self.data_set, self.pending[1]) if self.pending else (self.data_set,)
+        return (self.voter_set, self.pending[1]) if self.pending else (self.voter_set,)
 
 
-def votes_of(nodes: Iterable[NodeId], data_set: DataSet) -> int:
+def votes_of(nodes: Iterable[NodeId], voter_set: VoterSet) -> int:
     """Return the sum of these nodes' votes in a voter set."""
-    return sum(data_set.votes.get(node, 0) for node in nodes)
+    return sum(voter_set.votes.get(node, 0) for node in nodes)
 
 
-def total_votes(data_set: DataSet) -> int:
+def total_votes(voter_set: VoterSet) -> int:
     """Return the sum of all votes in a voter set (D in docs/internals/store-protocol.md)."""
-    return sum(data_set.votes.values())
+    return sum(voter_set.votes.values())
 
 
 def format_nodes(nodes: Iterable[NodeId]) -> str:
@@ -93,8 +93,8 @@ def name_nodes(nodes: Iterable[NodeId]) -> str:
     return f"{'node' if len(listed) == 1 else 'nodes'} {format_nodes(listed)}"
 
 
-def _format_voters(data_set: DataSet) -> str:
-    return format_nodes(node for node, votes in data_set.votes.items() if votes)
+def _format_voters(voter_set: VoterSet) -> str:
+    return format_nodes(node for node, votes in voter_set.votes.items() if votes)
 
 
 def most_common(digests: list[bytes]) -> bytes:
@@ -175,7 +175,7 @@ def _choose_first_start(members: tuple[NodeId, ...], reports: dict[NodeId, Repor
     if not any(nodes.values()):
         return LeaderChoice(reason="no configured node has a vote")
     return LeaderChoice(
-        leader=min(nodes), first_start=True, data_set=DataSet(1, dict(nodes)), good=frozenset(members), committed=0
+        leader=min(nodes), first_start=True, voter_set=VoterSet(1, dict(nodes)), good=frozenset(members), committed=0
     )
 
 
@@ -194,10 +194,10 @@ def _drop_rolled_back(good: dict[NodeId, Report]) -> frozenset[NodeId]:
 
 def _drop_different_trees(good: dict[NodeId, Report]) -> None:
     """Among stores with the same log and applied index, remove those whose tree differs from the most common one."""
-    places: dict[tuple[LogPosition, int], list[NodeId]] = {}
+    by_position: dict[tuple[LogPosition, int], list[NodeId]] = {}
     for node, report in sorted(good.items()):
-        places.setdefault((report.end, report.applied), []).append(node)
-    for nodes in places.values():
+        by_position.setdefault((report.end, report.applied), []).append(node)
+    for nodes in by_position.values():
         digests = [good[node].digest for node in nodes]
         usual = most_common(digests)
         for node, digest in zip(nodes, digests, strict=True):
@@ -214,13 +214,13 @@ def _greatest_log(good: dict[NodeId, Report]) -> NodeId:
     half of the votes was enough.
     """
     top = max(good, key=lambda node: (good[node].rank, -node))
-    data_set = good[top].data_set
+    voter_set = good[top].voter_set
     votes_at: dict[Mark, int] = {}
     for node, report in good.items():
-        votes_at[report.rank.majority] = votes_at.get(report.rank.majority, 0) + data_set.votes.get(node, 0)
+        votes_at[report.rank.majority] = votes_at.get(report.rank.majority, 0) + voter_set.votes.get(node, 0)
     witnessed = {span.ring_id for report in good.values() for span in report.tail if span.kind is EpochKind.WITNESSED}
     plausible = [NO_MARK]
-    total = holding = total_votes(data_set)  # `holding` loses the votes of the stores below each mark
+    total = holding = total_votes(voter_set)  # `holding` loses the votes of the stores below each mark
     for mark in sorted(votes_at):
         if 2 * holding + (mark[0] in witnessed) > total:
             plausible.append(mark)
@@ -298,13 +298,13 @@ def _describe_primary(
         return LeaderChoice(
             reason=f"ring {ring} is older than epoch {newest} of the store: ring numbers have decreased", alarm=True
         )
-    data_set, pending = lead.data_set, lead.pending
+    voter_set, pending = lead.voter_set, lead.pending
     if pending is not None and pending[0] <= committed:
-        data_set, pending = pending[1], None
-    sets = (data_set, pending[1]) if pending else (data_set,)
+        voter_set, pending = pending[1], None
+    sets = (voter_set, pending[1]) if pending else (voter_set,)
     majority = all(2 * votes_of(members, one) > total_votes(one) for one in sets)
     witnessed = any(report.device for report in good.values())
-    lost = frozenset(node for node in members if node in data_set.votes and node not in good)
+    lost = frozenset(node for node in members if node in voter_set.votes and node not in good)
     if majority or witnessed:
         for one in sets:
             if 2 * votes_of(good, one) < total_votes(one):
@@ -312,9 +312,9 @@ def _describe_primary(
                 text = f"too few usable stores: only on {name_nodes(good)}; voters: {_format_voters(one)}"
                 text += f"; lost: {format_nodes(lost)}" if lost else ""
                 text += f"; absent: {format_nodes(away)}" if away else ""
-                return LeaderChoice(reason=text, data_set=one, good=frozenset(good), lost=lost, witnessed=witnessed)
-    elif not votes_of(good, data_set):
-        text = f"none of the voters ({_format_voters(data_set)}) is present with a usable store"
+                return LeaderChoice(reason=text, voter_set=one, good=frozenset(good), lost=lost, witnessed=witnessed)
+    elif not votes_of(good, voter_set):
+        text = f"none of the voters ({_format_voters(voter_set)}) is present with a usable store"
         return LeaderChoice(reason=text, lost=lost)
     return LeaderChoice(
         leader=leader,
@@ -322,7 +322,7 @@ def _describe_primary(
         era=lead.rank.era,
         base=lead.end,
         parent=lead.end.epoch,
-        data_set=data_set,
+        voter_set=voter_set,
         pending=pending,
         good=frozenset(good),
         lost=lost,

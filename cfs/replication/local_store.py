@@ -20,12 +20,12 @@ from cfs.log.log import NO_MARK, Mark, ReplicatedLog
 from cfs.log.records import (
     MAX_NODES,
     START,
-    DataSet,
     EpochRecord,
     Lineage,
     LogPosition,
     LogRecord,
     RecordKind,
+    VoterSet,
     highest_level,
 )
 from cfs.replication.messages import NO_DIGEST, Health, Report
@@ -137,7 +137,7 @@ class LocalStore:
         device, unbroken: see QuorumDevice (cfs/replication/witness.py).
         """
         log = self.log
-        data_set, pending = log.data_sets(self.committed)
+        voter_set, pending = log.voter_sets(self.committed)
         known = log.holder_marks()
         for node, mark in seen.items():
             known[node] = max(mark, known.get(node, NO_MARK))
@@ -153,7 +153,7 @@ class LocalStore:
             committed=(log.epoch_at(self.committed), self.committed),
             origin=log.origin,
             tail=log.recent_epochs(),
-            data_set=data_set,
+            voter_set=voter_set,
             pending=pending,
             known=known,
             applied=self.state.index,
@@ -248,10 +248,10 @@ class LocalStore:
                 return
             log.compact(log.base.index + max(1, behind // _COMPACTED))
 
-    def append_recovery(self, epoch: EpochRecord, data_set: DataSet) -> None:
+    def append_recovery(self, epoch: EpochRecord, voter_set: VoterSet) -> None:
         """Append the two records of a recovery, and commit the whole log (cfs/replication/manual_recovery.py)."""
         self.append(epoch.ring_id, RecordKind.EPOCH, epoch.encode())
-        self.append(epoch.ring_id, RecordKind.DATA_SET, data_set.encode())
+        self.append(epoch.ring_id, RecordKind.VOTER_SET, voter_set.encode())
         self.commit(self.log.end.index)
 
     def drop_unwritten(self) -> None:
@@ -451,7 +451,7 @@ def _load_retained(image: StoreImage) -> ReplicatedLog:
     if records:
         base: LogPosition = START if records[0].index == 1 else records.pop(0).position
         epochs = tuple(epoch for epoch in image.lineage.epochs if epoch.first_index <= base.index)
-        log = ReplicatedLog(base, Lineage(epochs, image.lineage.data_set))
+        log = ReplicatedLog(base, Lineage(epochs, image.lineage.voter_set))
         try:
             log.extend(records)
         except WireError:

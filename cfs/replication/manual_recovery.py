@@ -24,7 +24,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from cfs.log.log import NO_MARK, Mark, ReplicatedLog
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, RecordKind
+from cfs.log.records import START, EpochKind, EpochRecord, Lineage, RecordKind, VoterSet
 from cfs.replication.leader_choice import name_nodes, total_votes, votes_of
 from cfs.replication.local_store import LocalStore
 from cfs.replication.messages import NO_DIGEST, Health, Report
@@ -46,24 +46,24 @@ def recovery_ring(ring: RingId, me: NodeId) -> RingId:
     return RingId(ring.seq - 1, MAX_NODE_ID + me, ring.incarnation)
 
 
-def recovery_records(log: ReplicatedLog, ring: RingId, me: NodeId, era: int) -> tuple[EpochRecord, DataSet]:
+def recovery_records(log: ReplicatedLog, ring: RingId, me: NodeId, era: int) -> tuple[EpochRecord, VoterSet]:
     """Return the bodies of the two records that make this node the only holder of the tree.
 
     If `era` is higher than the current era, the records also make this node the leader.
     """
-    latest = log.data_sets(log.end.index)[0]
+    latest = log.voter_sets(log.end.index)[0]
     name = recovery_ring(ring, me)
     first = log.end.index + 1
     epoch = EpochRecord(
         ring_id=name,
         parent=log.end.epoch,
         first_index=first,
-        data_set=latest.version,
+        voter_set=latest.version,
         kind=EpochKind.FORCED,
         era=era,
         holders=(me,),
     )
-    return epoch, DataSet(latest.version + 1, {me: 1})
+    return epoch, VoterSet(latest.version + 1, {me: 1})
 
 
 def recovered_log(store: LocalStore, ring: RingId, me: NodeId, era: int, origin: RingId) -> ReplicatedLog:
@@ -72,17 +72,17 @@ def recovered_log(store: LocalStore, ring: RingId, me: NodeId, era: int, origin:
     origin: that of the other members' stores, in case this one has lost its own; NO_RING if none has one.
     """
     old, index = store.log, store.state.index
-    epoch, data_set = recovery_records(old, ring, me, era)
+    epoch, voter_set = recovery_records(old, ring, me, era)
     lineage = old.lineage(index)
     if store.partial:
         # Without common epochs, the other members fetch the whole tree, and quarantine theirs.
         origin = next(one for one in (old.origin, origin, epoch.ring_id) if one != NO_RING)
-        first = EpochRecord(origin, NO_RING, 0, lineage.data_set.version, EpochKind.MAJORITY, 0, ())
-        lineage = Lineage((first,), lineage.data_set)
+        first = EpochRecord(origin, NO_RING, 0, lineage.voter_set.version, EpochKind.MAJORITY, 0, ())
+        lineage = Lineage((first,), lineage.voter_set)
     log = ReplicatedLog(old.position_at(index) or START, lineage)
     log.extend(old.slice(index, old.end.index))
     log.append_new(epoch.ring_id, RecordKind.EPOCH, epoch.encode())
-    log.append_new(epoch.ring_id, RecordKind.DATA_SET, data_set.encode())
+    log.append_new(epoch.ring_id, RecordKind.VOTER_SET, voter_set.encode())
     return log
 
 
@@ -221,8 +221,8 @@ def make_survey(
     why:  the reason for refusing writes now; "" if they are accepted.
     """
     choice, log = primary.choice, store.log
-    data_set = log.data_sets(store.committed)[0]
-    absent = tuple(sorted(node for node, votes in data_set.votes.items() if votes and node not in primary.members))
+    voter_set = log.voter_sets(store.committed)[0]
+    absent = tuple(sorted(node for node, votes in voter_set.votes.items() if votes and node not in primary.members))
     known = log.holder_marks()
     mine = log.rank().majority
     ahead = tuple(
@@ -232,7 +232,7 @@ def make_survey(
     )
     held = primary.opened and primary.kind == "majority"
     copies = tuple(_describe_copy(me, node, primary, store) for node in sorted(primary.reports))
-    lost = {copy.node for copy in copies if not copy.reliable and data_set.votes.get(copy.node)}
+    lost = {copy.node for copy in copies if not copy.reliable and voter_set.votes.get(copy.node)}
     gone = tuple(sorted({*absent, *lost}))
     return RecoverySurvey(
         copies=copies,
@@ -243,7 +243,7 @@ def make_survey(
         era=log.era,
         absent=absent,
         gone=gone,
-        outvoted=2 * votes_of(gone, data_set) + device.withholds_vote > total_votes(data_set),
+        outvoted=2 * votes_of(gone, voter_set) + device.withholds_vote > total_votes(voter_set),
         ahead=ahead,
         objection=find_objection(me, primary, store),
         loss="" if store.health is Health.FRESH else store.loss or store.trouble,
@@ -383,7 +383,7 @@ class ManualRecovery:
     def _leave_cluster(self, change: ConfigurationChange, trouble: str) -> None:
         """Make a host that has left its cluster the only holder of its tree, using the same records as a recovery."""
         store = self._store
-        active, pending = store.log.data_sets(store.committed)
+        active, pending = store.log.voter_sets(store.committed)
         if pending is None and active.votes.keys() <= {self._me}:  # already done, or no data yet
             return
         if change.members == (self._me,) and has_good_copy(store) and not trouble:

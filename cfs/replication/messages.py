@@ -17,9 +17,9 @@ from cfs.log.records import (
     CHAIN_BYTES,
     MAX_NODES,
     START,
-    DataSet,
     EpochKind,
     LogPosition,
+    VoterSet,
     encode_ring_id,
     read_number,
     read_ring_id,
@@ -47,7 +47,7 @@ class Type(IntEnum):
     READY = 2
     LOST = 3
     OPERATION = 4
-    DATA_SET = 5
+    VOTER_SET = 5
     BARRIER = 6
     NEED = 7
     START = 8
@@ -83,7 +83,7 @@ class Report:
     device:           True if a quorum device is configured. Only then are the next two fields sent.
     unbroken:         see QuorumDevice (cfs/replication/witness.py).
     proof:            the newest epoch on the member's disk that names the member as a holder.
-    same_lists:       True if `nodes`, `data_set` and `pending` are those of the ring's first report. They are not sent.
+    same_lists:       True if `nodes`, `voter_set` and `pending` are those of the ring's first report, and are omitted.
     """
 
     health: Health = Health.FRESH
@@ -94,8 +94,8 @@ class Report:
     committed: Mark = NO_MARK
     origin: RingId = NO_RING
     tail: tuple[EpochSpan, ...] = ()
-    data_set: DataSet = field(default_factory=DataSet)
-    pending: tuple[int, DataSet] | None = None
+    voter_set: VoterSet = field(default_factory=VoterSet)
+    pending: tuple[int, VoterSet] | None = None
     known: dict[NodeId, Mark] = field(default_factory=dict)
     applied: int = 0
     revision: int = 0
@@ -106,13 +106,13 @@ class Report:
     same_lists: bool = False
 
     def has_lists_of(self, other: Report) -> bool:
-        return self.nodes == other.nodes and self.data_set == other.data_set and self.pending == other.pending
+        return self.nodes == other.nodes and self.voter_set == other.voter_set and self.pending == other.pending
 
     def body(self, writer: Writer) -> None:
         flags = self.disk_ok * _DISK_OK | self.device * _DEVICE | (self.device and self.unbroken) * _UNBROKEN
         writer.u8(self.health).u8(flags | self.same_lists * _SAME_LISTS)
         if not self.same_lists:
-            writer.raw(DataSet(0, self.nodes).encode())
+            writer.raw(VoterSet(0, self.nodes).encode())
         writer.u32(self.rank.era)
         _write_mark(writer, self.rank.majority)
         writer.raw(self.end.encode())
@@ -121,7 +121,7 @@ class Report:
         for span in self.tail:
             writer.raw(encode_ring_id(span.ring_id)).u64(span.first_index).u8(span.kind)
         if not self.same_lists:
-            writer.raw(self.data_set.encode()).u64(self.pending[0] if self.pending else 0)
+            writer.raw(self.voter_set.encode()).u64(self.pending[0] if self.pending else 0)
             if self.pending:
                 writer.raw(self.pending[1].encode())
         writer.u16(len(self.known))
@@ -137,11 +137,11 @@ class Report:
         if health not in _HEALTHS or flags & ~_SAME_LISTS not in _REPORT_FLAGS:
             raise WireError(f"report: unknown health {health} or flags {flags}")
         same_lists = bool(flags & _SAME_LISTS)
-        nodes = {} if same_lists else DataSet.read(reader).votes
+        nodes = {} if same_lists else VoterSet.read(reader).votes
         era, majority, end, committed = reader.u32(), _read_mark(reader), LogPosition.read(reader), _read_mark(reader)
         origin, tail = read_ring_id(reader), _read_epochs(reader, end.index)
-        data_set, index = (DataSet(), 0) if same_lists else (DataSet.read(reader), read_number(reader))
-        pending = (index, DataSet.read(reader)) if index else None
+        voter_set, index = (VoterSet(), 0) if same_lists else (VoterSet.read(reader), read_number(reader))
+        pending = (index, VoterSet.read(reader)) if index else None
         known: dict[NodeId, Mark] = {}
         for _ in range(_read_node_count(reader)):
             node = reader.u16()
@@ -158,7 +158,7 @@ class Report:
             committed=committed,
             origin=origin,
             tail=tail,
-            data_set=data_set,
+            voter_set=voter_set,
             pending=pending,
             known=known,
             applied=applied,
@@ -225,14 +225,14 @@ class Propose:
 class ProposeSet:
     """A new voter set. It is logged if it is the next version and no other change is pending."""
 
-    data_set: DataSet
+    voter_set: VoterSet
 
     def body(self, writer: Writer) -> None:
-        writer.raw(self.data_set.encode())
+        writer.raw(self.voter_set.encode())
 
     @classmethod
     def read(cls, reader: Reader) -> ProposeSet:
-        return cls(DataSet.read(reader))
+        return cls(VoterSet.read(reader))
 
 
 @dataclass(slots=True)
@@ -260,19 +260,19 @@ class Need:
     attempt:   number of the leader election whose state is requested.
     end, tail: the end and the newest epochs of the sender's log.
     applied:   the log index of the sender's tree. Records up to this index cannot be dropped.
-    whole:     True if everything must be sent.
+    everything: True if everything must be sent.
     sums:      the sums of the sender's tree buckets, in order.
     """
 
     attempt: int
     end: LogPosition
     applied: int
-    whole: bool
+    everything: bool
     tail: tuple[EpochSpan, ...]
     sums: bytes
 
     def body(self, writer: Writer) -> None:
-        writer.u32(self.attempt).raw(self.end.encode()).u64(self.applied).u8(self.whole).u16(len(self.tail))
+        writer.u32(self.attempt).raw(self.end.encode()).u64(self.applied).u8(self.everything).u16(len(self.tail))
         for span in self.tail:
             writer.raw(encode_ring_id(span.ring_id)).u64(span.first_index).u8(span.kind)
         writer.raw(self.sums)
@@ -280,10 +280,10 @@ class Need:
     @classmethod
     def read(cls, reader: Reader) -> Need:
         attempt, end, applied = reader.u32(), LogPosition.read(reader), reader.u64()
-        whole = reader.u8()
-        if whole > 1:
-            raise WireError(f"need: invalid flag {whole}")
-        return cls(attempt, end, applied, bool(whole), _read_epochs(reader, end.index), reader.raw(SUM_BYTES))
+        everything = reader.u8()
+        if everything > 1:
+            raise WireError(f"need: invalid flag {everything}")
+        return cls(attempt, end, applied, bool(everything), _read_epochs(reader, end.index), reader.raw(SUM_BYTES))
 
 
 @dataclass(slots=True)
@@ -310,10 +310,10 @@ class Start:
     @classmethod
     def read(cls, reader: Reader) -> Start:
         attempt, number, target = reader.u32(), reader.u32(), reader.u16()
-        after, whole = reader.u64(), reader.u8()
-        if whole > 1 or reader.left > BUCKETS * whole:
+        after, has_buckets = reader.u64(), reader.u8()
+        if has_buckets > 1 or reader.left > BUCKETS * has_buckets:
             raise WireError("start: list of buckets too long")
-        return cls(attempt, number, target, after, tuple(reader.rest()) if whole else None)
+        return cls(attempt, number, target, after, tuple(reader.rest()) if has_buckets else None)
 
 
 @dataclass(slots=True)
@@ -343,29 +343,29 @@ class Chunk:
     """A part of a transfer's stream of items (cfs/replication/transfer_send.py).
 
     number: number of the transfer.
-    place:  position of this chunk in the stream, starting at 1.
+    position: position of this chunk in the stream, starting at 1.
     last:   True for the last chunk.
     """
 
     number: int
-    place: int
+    position: int
     last: bool
     data: bytes
 
     def body(self, writer: Writer) -> None:
-        writer.u32(self.number).u32(self.place).u8(self.last).raw(self.data)
+        writer.u32(self.number).u32(self.position).u8(self.last).raw(self.data)
 
     @classmethod
     def read(cls, reader: Reader) -> Chunk:
-        number, place, last = reader.u32(), reader.u32(), reader.u8()
+        number, position, last = reader.u32(), reader.u32(), reader.u8()
         if last > 1 or reader.left > CHUNK_BYTES:
             raise WireError(f"chunk too large: {reader.left} bytes (maximum {CHUNK_BYTES})")
-        return cls(number, place, bool(last), reader.rest())
+        return cls(number, position, bool(last), reader.rest())
 
 
 @dataclass(slots=True)
 class Compare:
-    """Requests every whole member's tree digest at the log index at which this message is delivered."""
+    """Requests the tree digest of every member that has caught up, at the log index of this message's delivery."""
 
     def body(self, writer: Writer) -> None:
         pass
@@ -397,7 +397,7 @@ _TYPES: dict[type[Message], Type] = {
     Ready: Type.READY,
     Lost: Type.LOST,
     Propose: Type.OPERATION,
-    ProposeSet: Type.DATA_SET,
+    ProposeSet: Type.VOTER_SET,
     Barrier: Type.BARRIER,
     Need: Type.NEED,
     Start: Type.START,

@@ -11,42 +11,42 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from cfs.log.log import DataSets
-from cfs.log.records import DataSet, EpochKind, EpochRecord
+from cfs.log.log import VoterSets
+from cfs.log.records import EpochKind, EpochRecord, VoterSet
 from cfs.replication.leader_choice import LeaderChoice, choose_leader, total_votes, votes_of
 from cfs.replication.messages import Need, Ready, Report
 from transport.ids import NodeId, RingId
 
 
-def is_required_set(nodes: set[NodeId], data_set: DataSet, members: tuple[NodeId, ...]) -> bool:
+def is_required_set(nodes: set[NodeId], voter_set: VoterSet, members: tuple[NodeId, ...]) -> bool:
     """Return True if these nodes form a data majority.
 
     If there are only two voters and both are present, both are required.
     """
-    voters = {node for node, votes in data_set.votes.items() if votes}
+    voters = {node for node, votes in voter_set.votes.items() if votes}
     if len(voters) == 2 and voters <= set(members):
         return voters <= nodes
-    return 2 * votes_of(nodes, data_set) > total_votes(data_set)
+    return 2 * votes_of(nodes, voter_set) > total_votes(voter_set)
 
 
-def has_half(nodes: Collection[NodeId], data_set: DataSet) -> bool:
+def has_half(nodes: Collection[NodeId], voter_set: VoterSet) -> bool:
     """Return True if these nodes have at least half of the votes, so every data majority includes one of them."""
-    return 2 * votes_of(nodes, data_set) >= total_votes(data_set)
+    return 2 * votes_of(nodes, voter_set) >= total_votes(voter_set)
 
 
-def has_majority(nodes: Collection[NodeId], sets: DataSets) -> bool:
+def has_majority(nodes: Collection[NodeId], sets: VoterSets) -> bool:
     """Return True if these nodes have more than half of the votes, of the active voter set and of a pending one."""
     active, pending = sets
     return all(2 * votes_of(nodes, one) > total_votes(one) for one in ((active, pending[1]) if pending else (active,)))
 
 
-def majority_index(claims: dict[NodeId, int], data_set: DataSet, members: tuple[NodeId, ...]) -> int:
+def majority_index(claims: dict[NodeId, int], voter_set: VoterSet, members: tuple[NodeId, ...]) -> int:
     """Return the highest index that a required set of voters claims to have on disk (see `is_required_set`)."""
-    whole = held = 0
+    total = held = 0
     voters: list[tuple[int, int, NodeId]] = []
-    for node, votes in data_set.votes.items():
+    for node, votes in voter_set.votes.items():
         if votes:
-            whole += votes
+            total += votes
             voters.append((claims.get(node, 0), votes, node))
     voters.sort()
     if len(voters) == 2 and voters[0][2] in members and voters[1][2] in members:
@@ -54,7 +54,7 @@ def majority_index(claims: dict[NodeId, int], data_set: DataSet, members: tuple[
     while voters:
         claim, votes, _ = voters.pop()
         held += votes
-        if 2 * held > whole:  # like `is_required_set`, but faster: runs after every message
+        if 2 * held > total:  # like `is_required_set`, but faster: runs after every message
             return claim
     return 0
 
@@ -71,7 +71,7 @@ class Primary:
                      request.
     transfer_number: the number of the last START.
     source, target:  the sender and the target of the last START; None until the first START after a leader election.
-    latest_data_set: the newest voter set in the log.
+    latest_voter_set: the newest voter set in the log.
     local_mode:      True if this node is alone in local mode. In that case, it never counts as a majority
                      (cfs/replication/leader_choice.py).
     """
@@ -88,7 +88,7 @@ class Primary:
         self.opened = False
         self.first_index = 0
         self.holders: tuple[NodeId, ...] = ()
-        self.latest_data_set = DataSet()
+        self.latest_voter_set = VoterSet()
         self.claims: dict[NodeId, int] = {}
         self.needs: dict[NodeId, Need] = {}
         self.transfer_number = 0
@@ -107,7 +107,7 @@ class Primary:
         if report.same_lists:
             if first is None:  # no honest member sends this
                 return False
-            report = replace(report, nodes=first.nodes, data_set=first.data_set, pending=first.pending)
+            report = replace(report, nodes=first.nodes, voter_set=first.voter_set, pending=first.pending)
         elif first is None:
             self.first_report = report
         self.reports[sender] = report
@@ -123,7 +123,7 @@ class Primary:
         self.failed_disks = {node for node, one in self.reports.items() if not one.disk_ok}
         narrow = self.choice.kind is EpochKind.NARROW
         pending = self.choice.pending
-        self.latest_data_set = pending[1] if pending and not narrow else self.choice.data_set
+        self.latest_voter_set = pending[1] if pending and not narrow else self.choice.voter_set
         return True
 
     def on_ready(self, sender: NodeId, message: Ready) -> bool:
@@ -152,15 +152,15 @@ class Primary:
             self.failed_disks.add(sender)
 
     def _can_open(self, choice: LeaderChoice) -> bool:
-        required = {node for node in choice.good if node in choice.data_set.votes}
+        required = {node for node in choice.good if node in choice.voter_set.votes}
         if choice.kind is EpochKind.NARROW:
             required -= self.failed_disks
-            return bool(votes_of(required, choice.data_set)) and required <= self.ready
+            return bool(votes_of(required, choice.voter_set)) and required <= self.ready
         if choice.witnessed and choice.half and not required <= self.ready:
             return False  # less than half of the data never opens a primary
         if self.witnessed:  # of a pending voter set too, because the holders stay the same until the ring ends
-            return all(has_half(self.ready, one) for one in choice.data_sets)
-        return all(is_required_set(self.ready, one, self.members) for one in choice.data_sets)
+            return all(has_half(self.ready, one) for one in choice.voter_sets)
+        return all(is_required_set(self.ready, one, self.members) for one in choice.voter_sets)
 
     def epoch_record(self) -> EpochRecord:
         """Return the epoch's first record. The primary must be open."""
@@ -170,7 +170,7 @@ class Primary:
             ring_id=self.ring,
             parent=choice.parent,
             first_index=self.first_index,
-            data_set=choice.data_set.version,
+            voter_set=choice.voter_set.version,
             kind=choice.kind,
             era=choice.era,
             holders=self.holders,
@@ -224,16 +224,16 @@ class Primary:
         claimed = {node for node, claim in self.claims.items() if claim >= index}
         return claimed | {*self.holders, *self.ready} if index < self.first_index else claimed
 
-    def accepts(self, data_set: DataSet) -> bool:
+    def accepts(self, voter_set: VoterSet) -> bool:
         """Return True if this voter set may be logged now."""
-        return self.opened and not self.narrow and (not self.witnessed or has_half(self.holders, data_set))
+        return self.opened and not self.narrow and (not self.witnessed or has_half(self.holders, voter_set))
 
     def progress(self) -> tuple[int, bool, int, int, int]:
         """Return a value that changes whenever a member becomes ready, has the open epoch on disk, or fails."""
         holding = sum(claim >= self.first_index for claim in self.claims.values()) if self.opened else 0
         return self.attempt, self.opened, len(self.ready), holding, len(self.failed_disks)
 
-    def can_commit(self, sets: DataSets) -> bool:
+    def can_commit(self, sets: VoterSets) -> bool:
         """Return True if the ready members form a required set, so a write could be committed now."""
         if not self.opened:
             return False
@@ -244,7 +244,7 @@ class Primary:
             return self.ready.issuperset(self.holders) and all(has_half(self.holders, one) for one in wanted)
         return all(is_required_set(self.ready, one, self.members) for one in wanted)
 
-    def is_held_up_by(self, node: NodeId, sets: tuple[DataSet, ...]) -> bool:
+    def is_held_up_by(self, node: NodeId, sets: tuple[VoterSet, ...]) -> bool:
         """Return True if no write can be committed in this ring, and this member's failed disk is a reason."""
         choice = self.choice
         if choice is None or choice.leader is None or self.narrow or node not in self.failed_disks:
@@ -252,13 +252,13 @@ class Primary:
         if self.witnessed and self.opened:
             return node in self.holders
         if choice.witnessed and choice.half and not self.opened and node in choice.good:
-            return node in choice.data_set.votes
+            return node in choice.voter_set.votes
         working = set(self.members) - self.failed_disks
         return not self.witnessed and any(
             one.votes.get(node) and not is_required_set(working, one, self.members) for one in sets
         )
 
-    def commit_index(self, sets: DataSets) -> int:
+    def commit_index(self, sets: VoterSets) -> int:
         """Return the highest index that a required set claims to have on disk; 0 if it is before this epoch."""
         if not self.opened:
             return 0

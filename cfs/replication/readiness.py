@@ -46,7 +46,7 @@ class Readiness:
         self._logger = logger
         self._first_index = 0  # the disk must have reached this log index before it counts
 
-    def on_whole(self) -> None:
+    def on_caught_up(self) -> None:
         """Record the index at which this node's log caught up with the leader's."""
         self._first_index = self._store.log.end.index
 
@@ -56,13 +56,13 @@ class Readiness:
         may_open: True if this node is quorate, and has the arbiter's vote if it needs it.
         """
         store, durability, end = self._store, self._store.durability, self._store.log.end
-        whole = self._catchup.whole
-        if whole and durability.is_unavailable(now) and self._exceeds_unwritten_limit():
+        caught_up = self._catchup.caught_up
+        if caught_up and durability.is_unavailable(now) and self._exceeds_unwritten_limit():
             self._logger.error("store: too many records are waiting for the disk: dropping them")
             store.drop_unwritten()
             self._catchup.on_fell_behind()
-            whole = False
-        if not whole or durability.is_unavailable(now):
+            caught_up = False
+        if not caught_up or durability.is_unavailable(now):
             if self.announced:
                 self.announced = False
                 self._send(wire.Lost())
@@ -83,7 +83,7 @@ class Readiness:
         Return None if this node cannot make a claim now.
         """
         primary, on_disk = self._primary, self._store.durability.on_disk
-        if not self._catchup.whole or not primary.opened or self._store.durability.is_unavailable(now):
+        if not self._catchup.caught_up or not primary.opened or self._store.durability.is_unavailable(now):
             return None
         if on_disk < max(self._first_index, primary.first_index):
             return None

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from cfs.events import StoreSettings, StoreStatus
 from cfs.limits import DEVICE_LEVEL
 from cfs.log.log import Mark, ReplicatedLog
-from cfs.log.records import DataSet
+from cfs.log.records import VoterSet
 from cfs.replication import manual_recovery
 from cfs.replication.availability import Availability
 from cfs.replication.forecast import StoreForecast
@@ -68,7 +68,7 @@ class ReplicaView(Service):
     def primary_members(self) -> tuple[NodeId, ...]:
         """The members that have the open primary's state on disk; empty if no primary is open on this node."""
         primary = self._primary
-        return tuple(sorted(primary.ready)) if self._session.catchup.whole and primary.opened else ()
+        return tuple(sorted(primary.ready)) if self._session.catchup.caught_up and primary.opened else ()
 
     @property
     def failed_disks(self) -> frozenset[NodeId]:
@@ -78,12 +78,12 @@ class ReplicaView(Service):
     @property
     def holds_up_writes(self) -> bool:
         """True if the members cannot write, and the failure of this node's disk is a reason."""
-        sets = self._data_sets()
+        sets = self._voter_sets()
         return sets is not None and self._primary.is_held_up_by(self.me, sets)
 
     def tolerates_failed_disk(self, node: NodeId) -> bool:
         """Return True if the ready members would be enough to write if this node joined them with a failed disk."""
-        primary, sets = self._primary, self._data_sets()
+        primary, sets = self._primary, self._voter_sets()
         return sets is not None and all(is_required_set(primary.ready, one, (*primary.members, node)) for one in sets)
 
     def is_readable(self) -> bool:
@@ -126,7 +126,7 @@ class ReplicaView(Service):
 
         A StatusChanged event follows whenever this changes while a quorum device is configured.
         """
-        sets = self._data_sets()
+        sets = self._voter_sets()
         return None if sets is None else reported_stores(self._primary, sets)
 
     def forecast(self, held_up: bool = False) -> StoreForecast | None:
@@ -134,7 +134,7 @@ class ReplicaView(Service):
 
         held_up: return it also if they cannot, as long as they have chosen a leader.
         """
-        primary, stores, sets = self._primary, self.device_stores(), self._data_sets()
+        primary, stores, sets = self._primary, self.device_stores(), self._voter_sets()
         if stores is None or sets is None or primary.choice is None:
             return None
         active_and_pending = sets[0], (primary.first_index, sets[1]) if len(sets) > 1 else None
@@ -156,26 +156,26 @@ class ReplicaView(Service):
         """See QuorumDevice (cfs/replication/witness.py)."""
         return self._device.unbroken
 
-    def _data_sets(self) -> tuple[DataSet, ...] | None:
+    def _voter_sets(self) -> tuple[VoterSet, ...] | None:
         """Return the voter sets that must each have enough votes; None until all members have reported."""
         store, session, choice = self._store, self._session, self._primary.choice
         if session.closed or choice is None:
             return None
-        if not session.catchup.whole or not self._primary.opened:
-            return choice.data_sets
-        active, pending = store.log.data_sets(store.committed)
+        if not session.catchup.caught_up or not self._primary.opened:
+            return choice.voter_sets
+        active, pending = store.log.voter_sets(store.committed)
         return (active, pending[1]) if pending else (active,)
 
     def _device_state(self) -> object:
         """Return a value that changes whenever `device_stores` does, but takes less time."""
-        sets = self._data_sets() if self._session.device.configured else None
+        sets = self._voter_sets() if self._session.device.configured else None
         return None if sets is None else (self._primary.progress(), [one.version for one in sets])
 
     @property
     def needs_new_ring(self) -> bool:
         """True if, with a quorum device, only a new ring lets the remaining node continue after a failure."""
         store = self._store
-        return self._device.configured and lacks_holders(self._primary, store.log.data_sets(store.committed)[0])
+        return self._device.configured and lacks_holders(self._primary, store.log.voter_sets(store.committed)[0])
 
     @property
     def recovered_late(self) -> bool:

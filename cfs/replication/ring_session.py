@@ -28,7 +28,7 @@ from cfs.replication.pending import PendingRequests, PendingWrite
 from cfs.replication.primary import Primary
 from cfs.replication.readiness import Readiness
 from cfs.replication.short_reports import shorten, waits_for_barrier
-from cfs.replication.voters import DataSetProposer, is_next_version
+from cfs.replication.voters import VoterSetProposer, is_next_version
 from cfs.replication.witness import QuorumDevice
 from cfs.tree import scrub
 from cfs.tree.operations import ID_BYTES, Kind, Operation
@@ -54,7 +54,7 @@ class ReplicaContext:
     settings: StoreSettings
     store: LocalStore
     pending: PendingRequests
-    data_set: DataSetProposer
+    voter_set: VoterSetProposer
     device: QuorumDevice
     seen_claims: dict[NodeId, Mark]
     events: deque[Event]
@@ -86,7 +86,7 @@ class RingSession:
         self.propose_head = wire.encode(primary.ring, wire.Propose(b""))
         self._store = context.store
         self._pending = context.pending
-        self._data_set = context.data_set
+        self._voter_set = context.voter_set
         self.device = context.device
         self._seen_claims = context.seen_claims
         self._settings = context.settings
@@ -114,7 +114,7 @@ class RingSession:
             logger=self._logger,
         )
         self._resend = False
-        self._data_set.reset()
+        self._voter_set.reset()
 
     def report_again(self) -> None:
         """Send a new report at the next `update`, because the last one is outdated. Do nothing if a primary is open."""
@@ -126,7 +126,7 @@ class RingSession:
         if self.closed:
             return None
         report = self._report_at() if self._owes_report else None
-        return earliest(report, self.catchup.retry_at, self._comparison.due(self.catchup.whole))
+        return earliest(report, self.catchup.retry_at, self._comparison.due(self.catchup.caught_up))
 
     @property
     def _owes_report(self) -> bool:
@@ -169,20 +169,20 @@ class RingSession:
                 if primary.on_report(sender, message):
                     self._on_choice()
             case wire.Ready():
-                self._data_set.check_again()
+                self._voter_set.check_again()
                 if primary.on_ready(sender, message):
                     self._on_opened()
             case wire.Lost():
-                self._data_set.check_again()
+                self._voter_set.check_again()
                 primary.on_lost(sender)
             case wire.ProposeSet():
                 self._on_propose_set(message)
             case wire.Barrier():
-                if sender == self.me and self.catchup.whole:
+                if sender == self.me and self.catchup.caught_up:
                     self._pending.reads.on_barrier(message.number, self._store.log.end.index)
                     self.device.on_barrier(message.number)
             case wire.Compare():
-                self._comparison.on_compare(sender, self.catchup.whole, self._store.log.end.index, now)
+                self._comparison.on_compare(sender, self.catchup.caught_up, self._store.log.end.index, now)
                 self._scrubs_left = scrub.PARTS
                 self._scrub_memory()
             case wire.Tree():
@@ -207,7 +207,7 @@ class RingSession:
             self._on_malformed(sender, error)
             return
         self._append_record(RecordKind.OPERATION, body, operation)
-        if sender != self.me and self.catchup.whole:
+        if sender != self.me and self.catchup.caught_up:
             self._unclaimed.append((self._store.log.end.index, sender))
 
     def _on_propose_set(self, message: wire.ProposeSet) -> None:
@@ -217,13 +217,13 @@ class RingSession:
         another change has been logged since.
         """
         primary = self.primary
-        if primary.accepts(message.data_set) and is_next_version(primary.latest_data_set, message.data_set):
-            primary.latest_data_set = message.data_set
-            self._append_record(RecordKind.DATA_SET, message.data_set.encode())
+        if primary.accepts(message.voter_set) and is_next_version(primary.latest_voter_set, message.voter_set):
+            primary.latest_voter_set = message.voter_set
+            self._append_record(RecordKind.VOTER_SET, message.voter_set.encode())
 
     def _append_record(self, kind: RecordKind, body: bytes, operation: Operation | None = None) -> None:
         """Log the next record in ring order, or keep it until this node has caught up."""
-        if self.catchup.whole:
+        if self.catchup.caught_up:
             self._store.append(self.primary.ring, kind, body, operation)
         else:
             self.catchup.keep_record(kind, body)
@@ -246,7 +246,7 @@ class RingSession:
         is ready.
         """
         self._scrubs_left -= 1
-        path = self._store.scrub() if self.catchup.whole else None
+        path = self._store.scrub() if self.catchup.caught_up else None
         if path is None:
             return
         self._scrubs_left = 0
@@ -256,7 +256,7 @@ class RingSession:
 
     def resync(self, trouble: str) -> bool:
         """Give up this node's copy, and fetch another one. Return False and do nothing if no other member is ready."""
-        if self.closed or not self.catchup.whole or not self.primary.ready - {self.me}:
+        if self.closed or not self.catchup.caught_up or not self.primary.ready - {self.me}:
             return False
         self._store.mark_lost(self._store.log.end, trouble)
         self.catchup.on_fell_behind()
@@ -284,8 +284,8 @@ class RingSession:
                 choice.base, "it was created in local mode, and the cluster has another tree" if local_mode else ""
             )
         if store.health is Health.GOOD and not choice.first_start and store.log.end == choice.base:
-            self.catchup.whole = True
-            self._on_whole()
+            self.catchup.caught_up = True
+            self._on_caught_up()
         for node in self._seen_claims.keys() & choice.good:  # good stores' own reports override older claims
             self._seen_claims[node] = min(self._seen_claims[node], primary.reports[node].rank.majority)
 
@@ -294,12 +294,12 @@ class RingSession:
         store = self._store
         for kind, body in self.catchup.take_kept():
             store.append(self.primary.ring, kind, body)
-        if self.catchup.whole:
-            self._on_whole()
+        if self.catchup.caught_up:
+            self._on_caught_up()
             self._logger.debug("store: caught up with the other nodes")
 
-    def _on_whole(self) -> None:
-        self._readiness.on_whole()
+    def _on_caught_up(self) -> None:
+        self._readiness.on_caught_up()
         self._resend = True
 
     def on_store_replaced(self, replaced: bool) -> None:
@@ -320,7 +320,7 @@ class RingSession:
         record = primary.epoch_record()
         self._append_record(RecordKind.EPOCH, record.encode())
         self._resend = True
-        if self.catchup.whole:
+        if self.catchup.caught_up:
             self._logger.debug(f"store: {primary.kind} primary open on ring {primary.ring}")
             if primary.only_holders:
                 self._logger.info(f"store: new writes are held only by {name_nodes(primary.holders)}")
@@ -341,8 +341,8 @@ class RingSession:
         self.catchup.send_transfers(self.quorate, self.levels, may_open)
         self._raise_level()
         self._send_pending()
-        self._change_data_set()
-        self._comparison.update(self.catchup.whole, now)
+        self._change_voter_set()
+        self._comparison.update(self.catchup.caught_up, now)
 
     def is_steady(self) -> bool:
         """Return True if `update_writes` can replace `update` as long as only proposals, claims and appends arrive.
@@ -350,13 +350,13 @@ class RingSession:
         Call this after `update`, and only while the store is writable.
         """
         primary, store = self.primary, self._store
-        active, pending = store.log.data_sets(store.committed)
+        active, pending = store.log.voter_sets(store.committed)
         return (
             self._readiness.announced
             and not primary.needs
             and not self.catchup.sending
             and pending is None
-            and primary.latest_data_set.version == active.version
+            and primary.latest_voter_set.version == active.version
             and all(primary.claims.get(node, 0) >= primary.first_index for node in primary.members)
         )
 
@@ -384,7 +384,7 @@ class RingSession:
     def _send_report(self, now: float) -> None:
         device = self.device
         report = self._store.make_report(
-            self._data_set.nodes, self._seen_claims, self.me, now, device.configured, device.unbroken
+            self._voter_set.nodes, self._seen_claims, self.me, now, device.configured, device.unbroken
         )
         if self._reports_short and self.shown_marks is not None:
             report = shorten(report, self.shown_marks, self.primary)
@@ -411,10 +411,10 @@ class RingSession:
         members may not be a majority of the previous set.
         """
         store, choice = self._store, self.primary.choice
-        if not self.catchup.whole or not self.primary.opened or choice is None:
+        if not self.catchup.caught_up or not self.primary.opened or choice is None:
             return
         while True:
-            sets = store.log.data_sets(store.committed)
+            sets = store.log.voter_sets(store.committed)
             index = min(max(choice.committed, self.primary.commit_index(sets)), store.log.end.index)
             if index <= store.committed:
                 return
@@ -425,7 +425,7 @@ class RingSession:
     @property
     def _may_propose(self) -> bool:
         """True if this node may propose log records."""
-        return self.catchup.whole and self.primary.opened and self.quorate
+        return self.catchup.caught_up and self.primary.opened and self.quorate
 
     def send_proposal(self, pending: PendingWrite) -> None:
         """Propose a write. If it needs a higher store level, it is not sent until that level has been proposed."""
@@ -447,10 +447,12 @@ class RingSession:
             if number is not None:
                 self._send(wire.Barrier(number), safe=True)
 
-    def _change_data_set(self) -> None:
+    def _change_voter_set(self) -> None:
         """Propose the next change to the voter set if this node is the lowest-numbered ready member."""
         store = self._store
-        change = self._data_set.next_proposal(self.primary, store.log, store.committed) if self.catchup.whole else None
+        change = (
+            self._voter_set.next_proposal(self.primary, store.log, store.committed) if self.catchup.caught_up else None
+        )
         if change is not None:
             self._send(wire.ProposeSet(change))
 
@@ -460,9 +462,9 @@ class RingSession:
         In local mode, all nodes in the voter set also count as configured, because this node's configuration may not
         list them.
         """
-        nodes = self._data_set.nodes.keys() | self._settings.absent
+        nodes = self._voter_set.nodes.keys() | self._settings.absent
         if self._settings.local_mode:
-            nodes |= self._store.log.data_sets(self._store.committed)[0].votes.keys()
+            nodes |= self._store.log.voter_sets(self._store.committed)[0].votes.keys()
         return bool(nodes) and nodes <= self.levels.keys() and min(self.levels.values()) >= level
 
     def _raise_level(self) -> None:

@@ -147,8 +147,8 @@ class TransferReceiver:
         """Handle a chunk. Return the complete transfer after the last chunk, otherwise None. Raises WireError."""
         self.chunks += 1
         self.bytes += len(chunk.data)
-        if chunk.place != self.chunks or self._have_pending:
-            raise WireError(f"transfer: chunk {chunk.place}, expected {self.chunks}")
+        if chunk.position != self.chunks or self._have_pending:
+            raise WireError(f"transfer: chunk {chunk.position}, expected {self.chunks}")
         self._buffer += chunk.data
         start = 0
         while len(self._buffer) - start >= ITEM.size:

@@ -70,15 +70,15 @@ def short_digest(entry: Entry) -> bytes:
 def differing_buckets(state: TreeState, need: Need) -> tuple[int, ...]:
     """Return the buckets in which the member's tree differs from this node's, or all if the member requested all."""
     ours = state.bucket_sums()
-    if need.whole:
+    if need.everything:
         return tuple(range(len(ours)))
     theirs = (need.sums[i * DIGEST_BYTES : (i + 1) * DIGEST_BYTES] for i in range(len(ours)))
-    return tuple(place for place, (one, other) in enumerate(zip(ours, theirs, strict=True)) if one != other)
+    return tuple(bucket for bucket, (one, other) in enumerate(zip(ours, theirs, strict=True)) if one != other)
 
 
 def expects_have(need: Need) -> bool:
     """Return True if the member will answer START with its entries in the differing buckets."""
-    return not need.whole and any(need.sums)
+    return not need.everything and any(need.sums)
 
 
 _Items = Iterator[tuple[Item, bytes] | None]  # None: no item found in this turn
@@ -90,7 +90,7 @@ class TransferSender:
 
     def __init__(self, start: Start, need: Need, state: TreeState, log: ReplicatedLog, committed: int) -> None:
         self.start = start
-        self._place = 0
+        self._position = 0
         self._in_flight: deque[int] = deque()  # the number of items in each chunk in flight
         self._buffer = bytearray()
         self._buffered_items = 0  # number of items in the next chunk so far
@@ -154,8 +154,8 @@ class TransferSender:
         self._cost += self._buffered_items + len(data) // _BYTES_PER_ITEM
         self.paused = self._cost >= turns.TRANSFERRED and not self._done
         self._buffered_items = 0
-        self._place += 1
-        return Chunk(self.start.number, self._place, self._done, data)
+        self._position += 1
+        return Chunk(self.start.number, self._position, self._done, data)
 
     def _log_items(self, records: list[LogRecord], end: tuple[LogPosition, int, bytes]) -> _Items:
         for record in records:

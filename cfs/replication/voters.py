@@ -7,20 +7,20 @@ removed if last_man_standing or allow_downscale has lowered the expected votes.
 from __future__ import annotations
 
 from cfs.log.log import ReplicatedLog
-from cfs.log.records import DataSet
+from cfs.log.records import VoterSet
 from cfs.replication.primary import Primary
 from transport.ids import NodeId
 
 
-def is_next_version(last: DataSet, proposed: DataSet) -> bool:
+def is_next_version(last: VoterSet, proposed: VoterSet) -> bool:
     """Return True if `proposed` is the version after `last`, changes exactly one node, and leaves at least one vote."""
     changed = [node for node in {*last.votes, *proposed.votes} if last.votes.get(node) != proposed.votes.get(node)]
     return proposed.version == last.version + 1 and len(changed) == 1 and any(proposed.votes.values())
 
 
 def next_change(
-    active: DataSet, nodes: dict[NodeId, int], lowered: frozenset[NodeId] | None, primary: Primary
-) -> DataSet | None:
+    active: VoterSet, nodes: dict[NodeId, int], lowered: frozenset[NodeId] | None, primary: Primary
+) -> VoterSet | None:
     """Return the next voter set to propose.
 
     Return None if no change is needed, or if the ready members are not a majority of both the old and the new set.
@@ -31,7 +31,7 @@ def next_change(
     if not nodes:
         return None
     for change in _candidates(active.votes, nodes, lowered, primary):
-        made = DataSet(active.version + 1, change)
+        made = VoterSet(active.version + 1, change)
         if any(change.values()) and primary.can_commit((active, (0, made))):
             return made
     return None
@@ -50,7 +50,7 @@ def _candidates(
     return found
 
 
-class DataSetProposer:
+class VoterSetProposer:
     """Proposes changes to the voter set. The lowest-numbered ready member proposes each change once.
 
     nodes:   the configured nodes and their votes.
@@ -72,14 +72,14 @@ class DataSetProposer:
         """Request another check for needed changes, because something that affects the voter set has changed."""
         self._check_needed = True
 
-    def next_proposal(self, primary: Primary, log: ReplicatedLog, committed: int) -> DataSet | None:
+    def next_proposal(self, primary: Primary, log: ReplicatedLog, committed: int) -> VoterSet | None:
         """Return the voter set to propose now, or None. This node must have caught up with the leader."""
         if not self._check_needed or not primary.opened or primary.narrow or min(primary.ready, default=0) != self.me:
             return None
-        active, pending = log.data_sets(committed)
+        active, pending = log.voter_sets(committed)
         if (
             pending is not None
-            or primary.latest_data_set.version != active.version
+            or primary.latest_voter_set.version != active.version
             or self._proposed_version > active.version
         ):
             return None

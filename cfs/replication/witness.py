@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 
 from cfs.log.log import Proof, ReplicatedLog
-from cfs.log.records import DataSet, EpochKind
+from cfs.log.records import EpochKind, VoterSet
 from cfs.replication.leader_choice import name_nodes, total_votes, votes_of
 from cfs.replication.primary import Primary
 from transport.ids import NO_RING, NodeId, RingId
@@ -40,7 +40,7 @@ class DeviceVote(Enum):
     """The same, and the arbiter does not inform the nodes that lose its votes, because its algorithm is not ffsplit."""
 
 
-def reported_stores(primary: Primary, sets: tuple[DataSet, ...]) -> Stores | None:
+def reported_stores(primary: Primary, sets: tuple[VoterSet, ...]) -> Stores | None:
     """Return `member_stores` for the arbiter. Failed disks matter to it only while half of the data is about to open.
 
     Then it must not record that half, or the other one would be locked out. At any other time, its refusal would only
@@ -50,7 +50,7 @@ def reported_stores(primary: Primary, sets: tuple[DataSet, ...]) -> Stores | Non
     return member_stores(primary, sets, by_disks=is_tie)
 
 
-def member_stores(primary: Primary, sets: tuple[DataSet, ...], by_disks: bool = True) -> Stores | None:
+def member_stores(primary: Primary, sets: tuple[VoterSet, ...], by_disks: bool = True) -> Stores | None:
     """Return the stores of all members; None until all members have reported in this configuration.
 
     sets:     the voter sets that must each have enough votes. The one with the least share of good votes is returned.
@@ -62,8 +62,8 @@ def member_stores(primary: Primary, sets: tuple[DataSet, ...], by_disks: bool = 
     good = choice.good | primary.ready if primary.opened else choice.good
     if by_disks:
         good -= primary.failed_disks
-    listed = DataSet(0, max((report.nodes for report in primary.reports.values()), key=len))
-    data_set = min(
+    listed = VoterSet(0, max((report.nodes for report in primary.reports.values()), key=len))
+    voter_set = min(
         (one for one in sets if total_votes(one)),
         key=lambda one: votes_of(good, one) / total_votes(one),
         default=listed,  # no store has a voter set yet
@@ -71,10 +71,10 @@ def member_stores(primary: Primary, sets: tuple[DataSet, ...], by_disks: bool = 
     return Stores(
         ring=primary.ring,
         origin=_origin(primary),
-        version=data_set.version,
-        total=total_votes(data_set),
+        version=voter_set.version,
+        total=total_votes(voter_set),
         nodes=tuple(
-            StoreStanding(node, data_set.votes.get(node, 0), node in good, *_proof(primary, node))
+            StoreStanding(node, voter_set.votes.get(node, 0), node in good, *_proof(primary, node))
             for node in sorted(primary.members)
         ),
     )
@@ -103,7 +103,7 @@ def _proof(primary: Primary, node: NodeId) -> Proof:
     return primary.reports[node].proof
 
 
-def lacks_holders(primary: Primary, active: DataSet) -> bool:
+def lacks_holders(primary: Primary, active: VoterSet) -> bool:
     """Return True if nodes with half of the data got their votes after the epoch was opened.
 
     They could not prove to the arbiter that they have its writes. The epoch of the next ring will name them.
@@ -246,7 +246,7 @@ def _all_holders_present(primary: Primary, log: ReplicatedLog) -> bool:
 def _lost_for_good(primary: Primary) -> frozenset[NodeId]:
     """Return the members whose data is lost, if no absent node could have it."""
     choice = primary.choice
-    if choice is None or not set(choice.data_set.votes) <= set(primary.members):
+    if choice is None or not set(choice.voter_set.votes) <= set(primary.members):
         return frozenset()
     return choice.lost
 

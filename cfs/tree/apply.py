@@ -265,18 +265,18 @@ class OperationApplier:
 
     def _apply_parts(self, operation: Operation) -> Result:
         """Apply all parts of a transaction. `Tree.roll_back` can still revert them."""
-        for place, (path, revision) in enumerate(operation.conditions, 1):
+        for position, (path, revision) in enumerate(operation.conditions, 1):
             entry = self._tree.get(path)
             current = entry.revision if entry else 0
             if entry is not None and leases.lease_name(path):
                 current = next((one.token for one in leases.parse_queue(entry.data)), 0)
             if current != revision:
-                raise _Rejected(Code.CONFLICT, current, place)
+                raise _Rejected(Code.CONFLICT, current, position)
         before = self._tree.revision
         self._tree.begin_transaction()
         self._transaction_bytes, self._max_transaction_bytes = 0, max(TRANSACTION_BYTES, self.limits.file_bytes)
         result = Result(Code.OK, self._index, before)
-        for place, part in enumerate(operation.parts, len(operation.conditions) + 1):
+        for position, part in enumerate(operation.parts, len(operation.conditions) + 1):
             mine = replace(part, writer=operation.writer, time=part.time or operation.time)
             try:
                 result = _HANDLERS[part.kind](self, mine)
@@ -286,7 +286,7 @@ class OperationApplier:
             except _Rejected as rejection:
                 self._tree.roll_back(before)
                 self._changes, self._used_uploads = [], []
-                raise _Rejected(rejection.code, rejection.detail, place) from None
+                raise _Rejected(rejection.code, rejection.detail, position) from None
         return Result(Code.OK, self._index, result.revision)
 
     def _lease(self, operation: Operation) -> Result:

@@ -168,14 +168,14 @@ def apply_request(
     """
     now = f"{datetime.fromtimestamp(by.time // 1_000_000_000, UTC):%Y-%m-%dT%H:%M:%SZ}"
     if request.action is Action.RELEASE:
-        left = [place for place in queue if place.session not in request.sessions]
+        left = [queued for queued in queue if queued.session not in request.sessions]
         if left and not left[0].token:
             left[0] = left[0]._replace(token=index, since=now)
         return left, Code.OK, len(queue) - len(left)
     session = request.sessions[0]
-    for place in queue:
-        if place.session == session:
-            return queue, Code.OK, place.token
+    for queued in queue:
+        if queued.session == session:
+            return queue, Code.OK, queued.token
     if queue and request.action is Action.TRY:
         return queue, Code.EXISTS, queue[0].node
     if len(queue) >= MAX_QUEUE:

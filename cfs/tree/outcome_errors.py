@@ -120,13 +120,13 @@ def describe_target(operation: Operation) -> str:
 
 def _transaction_error(operation: Operation, result: Result) -> Refused | OutcomeUnknown | None:
     """Return the error for the failed condition or part, as if that part had been sent on its own."""
-    place = result.revision - 1
-    if place < len(operation.conditions):
-        path, revision = operation.conditions[place]
+    position = result.revision - 1
+    if position < len(operation.conditions):
+        path, revision = operation.conditions[position]
         part = Operation(operation.id, Kind.PUT, path, condition=revision)
     else:
-        place -= len(operation.conditions)
-        part = operation.parts[place] if place < len(operation.parts) else operation
+        position -= len(operation.conditions)
+        part = operation.parts[position] if position < len(operation.parts) else operation
     if result.code is Code.TOO_LARGE and result.detail >= TRANSACTION_BYTES:  # files may have the same limit
         if part.flags & Flag.APPEND:  # the size of the file is unknown
             return TooLarge(f"{part.path}: the file or the transaction exceeds {result.detail} bytes")

@@ -61,13 +61,13 @@ class _LargeFileCheck:
         self.entry = entry
         self.valid = True
         self._digest = hashlib.sha256()
-        self._place = 0
+        self._offset = 0
 
     def check_next_part(self) -> bool:
         """Hash the next part of the file. Return True after the last part, once `valid` has been set."""
-        self._digest.update(self.entry.data[self._place : self._place + PART_BYTES])
-        self._place += PART_BYTES
-        if self._place < self.entry.size:
+        self._digest.update(self.entry.data[self._offset : self._offset + PART_BYTES])
+        self._offset += PART_BYTES
+        if self._offset < self.entry.size:
             return False
         self.valid = self._digest.digest() == self.entry.content_digest
         return True

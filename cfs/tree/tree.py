@@ -147,8 +147,8 @@ class Tree:
             first = bisect_left(ordered, name + "/") if inside else bisect_right(ordered, rest)
         elif after > prefix:
             return
-        for place in range(first, len(ordered)):
-            name = ordered[place]
+        for position in range(first, len(ordered)):
+            name = ordered[position]
             if not name.endswith("/"):
                 yield prefix + name
             elif recursive:

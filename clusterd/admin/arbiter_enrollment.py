@@ -20,7 +20,7 @@ from clusterd.host.tls import WRONG_TIME, client_context
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import Stage
-from quorum.device.wire import KINDS, Kind, Message, Tls, decode, encode
+from quorum.device.wire import KINDS, Message, MessageKind, Tls, decode, encode
 from transport.errors import WireError
 
 TIMEOUT = 20.0
@@ -70,9 +70,9 @@ def is_enrolled(host: str, port: int, cluster: str, credentials: DeviceCredentia
         if _ask(host, port, cluster, credentials, Stage.CHECK).stage == Stage.CHECK:
             return True
         with connect(host, port, cluster, credentials) as secured:  # 0.3.0 answers this only for an accepted key
-            secured.sendall(encode(Message(Kind.ECHO_REQUEST, seq=2)))
+            secured.sendall(encode(Message(MessageKind.ECHO_REQUEST, seq=2)))
             with contextlib.suppress(WireError, OSError):
-                _receive(secured, Kind.SERVER_ERROR)
+                _receive(secured, MessageKind.SERVER_ERROR)
                 return True
     except Denied:
         pass
@@ -96,13 +96,15 @@ def _ask(
     """Send one request and return the reply. Raises the errors of `enroll`."""
     if isinstance(permission, str) and not tokens.is_token(permission):
         raise UsageError("invalid or incomplete token", COPY_TOKEN)
-    message = Message(Kind.ENROLL, seq=2, cluster=cluster, request=request, certificate=former or None, stage=stage)
+    message = Message(
+        MessageKind.ENROLL, seq=2, cluster=cluster, request=request, certificate=former or None, stage=stage
+    )
     with connect(host, port, cluster, permission) as secured:
         if isinstance(permission, str):
             _check_fingerprint(secured, permission, host)
             message.token = permission.partition(".")[0].encode()
         secured.sendall(encode(message))
-        reply = _receive(secured, Kind.ENROLL_REPLY)
+        reply = _receive(secured, MessageKind.ENROLL_REPLY)
     if reply.refusal is not None:
         raise _refusal(reply.refusal, host)
     return reply
@@ -115,8 +117,8 @@ def measure_clock(host: str, port: int, cluster: str, credentials: DeviceCredent
     """
     with connect(host, port, cluster, credentials) as secured:
         sent = _wall_clock()
-        secured.sendall(encode(Message(Kind.ENROLL, seq=2, cluster=cluster, request=b"")))
-        reply = _receive(secured, Kind.ENROLL_REPLY)
+        secured.sendall(encode(Message(MessageKind.ENROLL, seq=2, cluster=cluster, request=b"")))
+        reply = _receive(secured, MessageKind.ENROLL_REPLY)
         return (reply.clock_ms or 0) / 1000 - (sent + _wall_clock()) / 2
 
 
@@ -152,7 +154,7 @@ def _wall_clock() -> float:
 def _start_tls(connection: socket.socket, cluster: str) -> None:
     if _greet(connection, cluster) == Tls.UNSUPPORTED:
         raise Failed("the arbiter does not offer TLS", ENABLE_TLS)
-    connection.sendall(encode(Message(Kind.STARTTLS, seq=2)))
+    connection.sendall(encode(Message(MessageKind.STARTTLS, seq=2)))
 
 
 def requires_tls(host: str, port: int, cluster: str) -> bool:
@@ -163,11 +165,11 @@ def requires_tls(host: str, port: int, cluster: str) -> bool:
 
 
 def _greet(connection: socket.socket, cluster: str) -> Tls | None:
-    connection.sendall(encode(Message(Kind.PREINIT, seq=1, cluster=cluster)))
-    return _receive(connection, Kind.PREINIT_REPLY).tls
+    connection.sendall(encode(Message(MessageKind.PREINIT, seq=1, cluster=cluster)))
+    return _receive(connection, MessageKind.PREINIT_REPLY).tls
 
 
-def _receive(connection: socket.socket, expected: Kind) -> Message:
+def _receive(connection: socket.socket, expected: MessageKind) -> Message:
     """Return the next message. Raises WireError if it is not of the expected kind, and OSError."""
     frames, deadline = FrameSplitter(KINDS), time.monotonic() + TIMEOUT
     while (frame := frames.next_frame()) is None:

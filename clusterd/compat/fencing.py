@@ -37,9 +37,9 @@ _PROGRAMS = {
 class FencingPrograms:
     """Tracks the local programs that can fence nodes. The service cpg reports the groups that programs join."""
 
-    def __init__(self, node: Node, backend: NodeHandlers, log: Log) -> None:
+    def __init__(self, node: Node, handlers: NodeHandlers, log: Log) -> None:
         self._node = node
-        self._backend = backend
+        self._handlers = handlers
         self._log = log
         self._joined: Counter[str] = Counter()
         self._task: asyncio.Task[None] | None = None
@@ -63,7 +63,7 @@ class FencingPrograms:
                 self._task = None
 
     def _report(self) -> None:
-        self._backend.views.problems.fencing = tuple(sorted(+self._joined))
+        self._handlers.views.problems.fencing = tuple(sorted(+self._joined))
 
     async def _watch(self) -> None:
         """Set the timeouts whenever the configuration lacks them, for example because a change was rolled back."""
@@ -74,7 +74,7 @@ class FencingPrograms:
 
     async def _set_token(self) -> None:
         """Set the timeouts on all members. If that is impossible now, log the reason once."""
-        admin = self._backend.admin
+        admin = self._handlers.admin
         names = join_names(sorted(+self._joined))
         try:
             await admin.config_confirmed()  # until then, other changes are refused
@@ -89,7 +89,7 @@ class FencingPrograms:
                 self._log.info(f"fencing: cannot set totem.token for {names} yet: {error}")
             return
         self._refusal = ""
-        self._backend.local.log_as_daemon(f"totem.token is {TOKEN_MS} ms now, because {names} can fence nodes")
+        self._handlers.local.log_as_daemon(f"totem.token is {TOKEN_MS} ms now, because {names} can fence nodes")
 
 
 def _has_token(flat: dict[str, str]) -> bool:

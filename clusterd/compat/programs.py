@@ -76,9 +76,9 @@ class CompatServices:
     fencing:     receives every group that a program joins or leaves, from the service cpg.
     """
 
-    def __init__(self, node: Node, backend: NodeHandlers, log: Log) -> None:
+    def __init__(self, node: Node, handlers: NodeHandlers, log: Log) -> None:
         self.node = node
-        self.backend = backend
+        self.handlers = handlers
         self.log = log
         self.services: dict[str, IpcService] = {}
         self.allows: Callable[[Credentials], bool] = lambda credentials: False
@@ -89,7 +89,7 @@ class CompatServices:
         self.connections: dict[Connection, None] = {}
         self.closed: Counter[str] = Counter()
         self.refusals: deque[Refusal] = deque(maxlen=32)
-        self.fencing = FencingPrograms(node, backend, log)
+        self.fencing = FencingPrograms(node, handlers, log)
         self._change: ConfigurationChange | None = None  # the last regular one
         self._verdict: Verdict | None = None  # the one that activated the ring of `_change`
         self._event_observers: list[EventObserver] = []

@@ -20,7 +20,7 @@ from transport.io.files import read_state_file
 
 NAME = ADDRESSES
 """The state file: JSON, host name -> IP addresses."""
-PATIENCE = 0.25
+REFRESH_TIMEOUT = 0.25
 """Seconds that a caller waits for the name server if the name has stored addresses."""
 MAX_NAMES, MAX_ADDRESSES = 1024, 16
 
@@ -61,7 +61,7 @@ class AddressBook:
             if host not in self._lookups:
                 self._lookups[host] = log_failure(asyncio.create_task(self._look_up(host)))
             lookup, known = self._lookups[host], self.get(host, ip_version)
-            await asyncio.wait([lookup], timeout=PATIENCE if known else resolver.RESOLVE_TIMEOUT)
+            await asyncio.wait([lookup], timeout=REFRESH_TIMEOUT if known else resolver.RESOLVE_TIMEOUT)
         return self.get(host, ip_version)
 
     async def _look_up(self, name: str) -> None:

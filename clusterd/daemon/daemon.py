@@ -229,21 +229,21 @@ class Daemon:
         self._arbiter = ArbiterConnection(loop, node, self._driver, book, self._log)
         self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
         self._views.arbiter_address = lambda: self._arbiter.address
-        self.backend = NodeHandlers(loop, node, self._driver, self._views, self)
+        self.handlers = NodeHandlers(loop, node, self._driver, self._views, self)
         self._frequent: dict[type, Callable[[Any], None]] = {
-            GroupMessage: self.backend.processes.on_message,
+            GroupMessage: self.handlers.processes.on_message,
             AppendLog: self._store.submit,
             MarkCommit: self._store.submit,
-            Outcome: self.backend.on_outcome,
+            Outcome: self.handlers.on_outcome,
             TreeChanged: self._on_tree_changed,
         }
         """Handlers of the events of each message and write. These events do not concern `programs`."""
-        self.programs = CompatServices(node, self.backend, self._log)
+        self.programs = CompatServices(node, self.handlers, self._log)
         self.programs.authority = self._authority
         self.programs.change_votes = partial(change_votes, options.socket)
-        self.backend.list_programs = self.programs.describe
+        self.handlers.list_programs = self.programs.describe
         self._event_log = EventLog(
-            node, self._log, self._notify, self.backend.on_event, self._write_history, loop.call_later
+            node, self._log, self._notify, self.handlers.on_event, self._write_history, loop.call_later
         )
         self._cluster_log = ClusterLogFile(options.state / cluster_log_file.NAME, node.node_status, self._log)
         self._cluster_log.load()
@@ -272,23 +272,23 @@ class Daemon:
         repair = partial(self._driver.call_core, node.repair_store)
         self._verifier = StoreVerifier(self._store.root, replica, repair, self._views.on_verified, self._log)
         self._verifier.start()
-        self.backend.record = Record(
-            self.backend.local.write_log,
+        self.handlers.record = Record(
+            self.handlers.local.write_log,
             self._log,
             self._authority,
             lambda path: replica.state.get(path) is not None,
             time.monotonic,
             loop.call_later,
         )
-        self.programs.record = self.backend.record.add
+        self.programs.record = self.handlers.record.add
         self._server = ControlServer(
-            self.backend,
+            self.handlers,
             OPERATIONS,
             options.socket,
             self._log,
             lab=options.lab,
             authority=self._authority,
-            record=self.backend.record,
+            record=self.handlers.record,
         )
         await self._server.start()
         self._programs_server = IpcServer(loop, options.socket, self.programs, self._driver.after_events, self._log)
@@ -305,25 +305,25 @@ class Daemon:
             return interfaces.encode_lab_addresses(min(config.transport.nodes[config.me].addresses.items())[1])
 
         values = status_values(loop, node, publish, self._log)
-        self._measuring = MemberMeasurement(values, self.backend.network)
-        self.backend.arbiter_check = ArbiterCheck(values)
-        cluster = NodeCluster(node, self.backend, self._measuring, self._keyring)
+        self._measuring = MemberMeasurement(values, self.handlers.network)
+        self.handlers.arbiter_check = ArbiterCheck(values)
+        cluster = NodeCluster(node, self.handlers, self._measuring, self._keyring)
         passwords = self._make_password_check(values)
-        self.backend.admission = Admission(cluster, time.monotonic, time.time, self._log, passwords)
+        self.handlers.admission = Admission(cluster, time.monotonic, time.time, self._log, passwords)
         saved = read_state_file(options.state / ENDED_SESSIONS, self._log)
         ended = EndedSessions(values, time.time, partial(self._state_files.write, ENDED_SESSIONS), saved)
         login = Login(cluster, passwords, ended, time.time)
-        self.backend.login = self._server.users = login
+        self.handlers.login = self._server.users = login
         self._quarantine = QuarantineReader(options.socket)
         self._periodic = PeriodicTasks(
             loop,
-            admission=self.backend.admission,
+            admission=self.handlers.admission,
             device_votes=DeviceVotes(cluster, time.monotonic, self._log),
             unsettled=self._unfinished_join,
             config=lambda: node.active_config.config,
             abandon_join=self._abandon_join,
-            exists=self.backend.may_change,
-            own_certificate=self.backend.read_own_certificate,
+            exists=self.handlers.may_change,
+            own_certificate=self.handlers.read_own_certificate,
             values={
                 interfaces.ADDRESSES: encode_addresses,
                 network_card.SPEEDS: network_card.encode_speeds,
@@ -344,9 +344,9 @@ class Daemon:
             self._following_names = log_failure(
                 loop.create_task(loader.follow_names(lambda: node.active_config.config))
             )
-        self.backend.local.host_metrics.start(self._log)
-        self.backend.local.clock_report.start()
-        self.backend.local.link_report.start()
+        self.handlers.local.host_metrics.start(self._log)
+        self.handlers.local.clock_report.start()
+        self.handlers.local.link_report.start()
         ended.publish()
         passwords.used.publish()  # before the version, without which other nodes wait for this list
         publish(running_version.KEY, RunningVersion(self.version, time.time(), LEVEL, build()).encode())
@@ -375,7 +375,7 @@ class Daemon:
             UsedCodes(values, partial(write, USED_CODES), codes),
             time.monotonic,
             time.time,
-            self.backend.local.log_as_daemon,
+            self.handlers.local.log_as_daemon,
         )
 
     def _abandon_join(self) -> None:
@@ -403,7 +403,7 @@ class Daemon:
         self._programs_server.close()  # first, as in corosync: its programs must not receive a loss of quorum
         self._verifier.close()
         self._driver.call_core(self.node.leave)
-        self.backend.refuse_all()
+        self.handlers.refuse_all()
         for _ in range(20):
             await asyncio.sleep(LEAVE_GRACE / 5)
             if self.node.left:
@@ -414,9 +414,9 @@ class Daemon:
             self._following_names.cancel()
         await self._server.close()
         self._arbiter.close()
-        self.backend.local.host_metrics.close()
-        self.backend.local.clock_report.close()
-        self.backend.local.link_report.close()
+        self.handlers.local.host_metrics.close()
+        self.handlers.local.clock_report.close()
+        self.handlers.local.link_report.close()
         self._views.problems.close()
         self._driver.close()
         self._sockets.close()
@@ -445,21 +445,21 @@ class Daemon:
             case TreeReplaced():
                 self._on_tree_replaced(event)
             case ReadReady() | ReadFailed():
-                self.backend.on_barrier(event)
+                self.handlers.on_barrier(event)
             case Verdict():
                 self._event_log.on_verdict(event)
-                self.backend.on_verdict()
-                self.backend.local.specials.count_members_change()
+                self.handlers.on_verdict()
+                self.handlers.local.specials.count_members_change()
             case ConfigurationChange():
                 self._event_log.on_membership(event)
-                self.backend.local.specials.count_members_change()
+                self.handlers.local.specials.count_members_change()
             case MergingChange():
                 self._sockets.set_merging(event.merging)
             case PathChange():
                 self._event_log.on_path(event)
             case StatusChanged():
                 self._event_log.on_store_status()
-                self.backend.on_store_status()
+                self.handlers.on_store_status()
                 self._verifier.on_store_status()
             case Persist():
                 receipt = event.receipt
@@ -475,13 +475,13 @@ class Daemon:
             case TrialStarted() | TrialEnded():
                 self._event_log.on_trial(event)
                 if isinstance(event, TrialEnded):
-                    self.backend.on_trial_ended(event)
+                    self.handlers.on_trial_ended(event)
             case KeysChanged():
                 self._on_keys(event)
             case removed_nodes.RemovalsChanged():
                 self._state_files.write(removed_nodes.NAME, event.data)
             case ChangeConcluded():
-                self._writer.notify_when_saved(lambda saved: self.backend.on_concluded(event, saved))
+                self._writer.notify_when_saved(lambda saved: self.handlers.on_concluded(event, saved))
             case SnapshotRestored():
                 self._on_restored([self.node.active_config.config.name_of(node) for node in event.reporters])
             case SelfRemoved() | RemovalNotice():
@@ -489,42 +489,42 @@ class Daemon:
             case StopRequested():
                 self._on_stop_request(event)
             case GroupChange():
-                self.backend.processes.on_change(event)
+                self.handlers.processes.on_change(event)
             case LeaseUpdate():
-                self.backend.local_leases.on_lease_event(event)
+                self.handlers.local_leases.on_lease_event(event)
             case ValueChanged():
-                self.backend.local.on_value_changed(event)
+                self.handlers.local.on_value_changed(event)
                 self._measuring.on_value_changed(event)
-                self.backend.arbiter_check.on_value_changed(event)
-                self.backend.login.on_value_changed(event)
+                self.handlers.arbiter_check.on_value_changed(event)
+                self.handlers.login.on_value_changed(event)
             case EntryLogged():
                 self._cluster_log.append(event.node, event.entry)
-                self.backend.local.on_logged(event)
+                self.handlers.local.on_logged(event)
             case ProbeReceived():
-                self.backend.network.on_datagram(event)
+                self.handlers.network.on_datagram(event)
             case PeerMessage():
-                self.backend.network.on_peer_message(event)
+                self.handlers.network.on_peer_message(event)
             case GroupRoom():
-                self.backend.group_senders.on_room()
+                self.handlers.group_senders.on_room()
             case Connect() | StartTls() | Send() | Disconnect() | RunHeuristics():
                 self._arbiter.on_request(event)
 
     def _write_history(self, kind: LogKind, text: str, warn: bool) -> None:
         if not self._driver.closed:
-            self.backend.local.log_as_daemon(text, kind, warn)
+            self.handlers.local.log_as_daemon(text, kind, warn)
 
     def _on_tree_changed(self, event: TreeChanged) -> None:
         self.history.on_tree_changed(event)
-        self.backend.local.specials.on_tree_change(event)
+        self.handlers.local.specials.on_tree_change(event)
         self._arbiter.on_tree_change()
-        self.backend.on_tree_change()
+        self.handlers.on_tree_change()
 
     def _on_tree_replaced(self, event: TreeReplaced) -> None:
         state = self.node.replica.state
         self.history.on_tree_replaced(event, state.revision, state.snapshot())
-        self.backend.local.specials.on_tree_change(event)
+        self.handlers.local.specials.on_tree_change(event)
         self._arbiter.on_tree_change()
-        self.backend.on_tree_change(replaced=True)
+        self.handlers.on_tree_change(replaced=True)
         self._event_log.on_tree(event)
         freeze_new_tree()
 
@@ -551,7 +551,7 @@ class Daemon:
         if event.node != self.node.me:
             self._log.info(f"{name(event.node)} stops{why}")
             return
-        self.backend.local.log_as_daemon(f"clusterd stops on {name(event.node)}{why}", warn=True)
+        self.handlers.local.log_as_daemon(f"clusterd stops on {name(event.node)}{why}", warn=True)
         self._log.warning(f"stopping{why}")
         self._stop.set()
 
@@ -568,9 +568,9 @@ class Daemon:
         self._event_log.on_config(event)
         self._views.problems.restart = compare_configs(self._files.config, event.config).needs_restart
         self._periodic.nodes_changed()
-        self.backend.admission.on_config_applied()
-        self.backend.local.specials.count_members_change()
-        self.backend.on_tree_change()  # copies of the tree also contain this node's name
+        self.handlers.admission.on_config_applied()
+        self.handlers.local.specials.count_members_change()
+        self.handlers.on_tree_change()  # copies of the tree also contain this node's name
 
     def _on_keys(self, event: KeysChanged) -> None:
         self._state_files.write_keys(self._keyring)
@@ -581,7 +581,7 @@ class Daemon:
             return
         node = self.node
         if trouble.kind in ("refused", "unreachable") and trouble.address is not None:
-            self.backend.network.probing.on_refused(trouble.link, trouble.address, trouble.reason)
+            self.handlers.network.probing.on_refused(trouble.link, trouble.address, trouble.reason)
             self._driver.call_core(node.on_refused, trouble.link, trouble.address, trouble.path_reason, trouble.sure)
         elif trouble.kind == "too_big" and trouble.address is not None:
             self._driver.call_core(node.on_too_big, trouble.link, trouble.address, trouble.size, trouble.sure)
@@ -613,7 +613,7 @@ class Daemon:
 
     def config_written(self, version: int) -> None:
         """Record in the cluster log that a local program changed corosync.conf in the tree."""
-        self.backend.local.log_as_daemon(
+        self.handlers.local.log_as_daemon(
             f"configuration version {version} is active: corosync.conf was changed in the tree"
         )
 
@@ -623,7 +623,7 @@ class Daemon:
     async def _reload(self) -> None:
         self._notify.reloading(time.monotonic_ns() // 1000)
         try:
-            await self.backend.admin.reload()
+            await self.handlers.admin.reload()
         except ConfigRefused as error:
             for line in error.problems or (str(error),):
                 self._log.error(f"config: reload failed: {line}")

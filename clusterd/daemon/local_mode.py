@@ -100,22 +100,22 @@ def _text(node: int, hostname: str) -> str:
     )
 
 
-def check_store(image: StoreImage, local: LocalMode, config: ClusterConfig, where: Path) -> None:
+def check_store(image: StoreImage, local: LocalMode, config: ClusterConfig, directory: Path) -> None:
     """Raise Refused if this store cannot be used in local mode."""
     none = image.fresh or (image.health is StoreHealth.OK and image.end == START)
     if none and not local.empty_tree:
-        raise Refused(f"local mode: no tree in {where}; to start with an empty one, add --empty-tree")
+        raise Refused(f"local mode: no tree in {directory}; to start with an empty one, add --empty-tree")
     if none:
         return
     if image.health is not StoreHealth.OK:
         raise Refused(
-            f"local mode: the store in {where} is damaged: {image.message}. Start clusterd without --local: the other "
-            "nodes restore it, or else `clusterctl recover` brings back what is readable. To start without any files, "
-            "move this directory away (keep it) and add --empty-tree"
+            f"local mode: the store in {directory} is damaged: {image.message}. Start clusterd without --local: "
+            "the other nodes restore it, or else `clusterctl recover` brings back what is readable. "
+            "To start without any files, move this directory away (keep it) and add --empty-tree"
         )
     if local.empty_tree:
-        raise Refused(f"local mode: {where} already contains a tree; to serve it, omit --empty-tree")
-    holders = {node for epoch in image.lineage.epochs for node in epoch.holders} | image.lineage.data_set.votes.keys()
+        raise Refused(f"local mode: {directory} already contains a tree; to serve it, omit --empty-tree")
+    holders = {node for epoch in image.lineage.epochs for node in epoch.holders} | image.lineage.voter_set.votes.keys()
     if local.guessed and config.me not in holders:
         raise Refused(
             f"local mode: node {config.me} never had this tree; use --node with one of these: {format_nodes(holders)}"

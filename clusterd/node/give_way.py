@@ -29,7 +29,7 @@ STEADY = 1.0
 """Seconds for which a disk must work before its failure counts as over."""
 HOLD_FIRST, HOLD_MAX, FORGET = 10.0, 60.0, 300.0
 """Seconds for which the disk must work if the node gives way again within FORGET seconds. It doubles each time."""
-PATIENCE = 5.0
+RETURN_TIMEOUT = 5.0
 """Seconds, plus two token timeouts, after which the node returns if the others do not write without it."""
 RETRY_FIRST, RETRY_MAX = 10.0, 600.0
 """Seconds until the node gives way again after that has not helped. It doubles each time."""
@@ -159,7 +159,7 @@ class GiveWay:
     def _leave(self, now: float) -> None:
         is_again = now < self._returned_at + FORGET
         self._hold = min(max(2 * self._hold, HOLD_FIRST), HOLD_MAX) if is_again else STEADY
-        self._absence = _Absence(now, self._hold, now + self._patience)
+        self._absence = _Absence(now, self._hold, now + self._return_timeout)
         self._probe_at = now
         self._context.log.warning(
             "node: giving way, so that the other nodes can write: "
@@ -169,7 +169,7 @@ class GiveWay:
 
     def _on_answer(self, absence: _Absence, kind: int, now: float) -> None:
         if kind == Notice.STAY_AWAY:
-            absence.helped, absence.return_at, self._retry = True, now + self._patience, 0.0
+            absence.helped, absence.return_at, self._retry = True, now + self._return_timeout, 0.0
         elif not self._endpoint.srp.reserved:
             return  # joining would need a write to the disk
         elif kind == Notice.WELCOME:
@@ -193,8 +193,8 @@ class GiveWay:
         self._endpoint.request_poll()
 
     @property
-    def _patience(self) -> float:
-        return PATIENCE + 2 * self._context.active_config.config.transport.totem.token
+    def _return_timeout(self) -> float:
+        return RETURN_TIMEOUT + 2 * self._context.active_config.config.transport.totem.token
 
     # -- notices ---------------------------------------------------------------------------------------------
 

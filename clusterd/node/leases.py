@@ -49,7 +49,7 @@ class _Request:
     """A process's request for a lease.
 
     session:  id of its session in the store.
-    patience: when to stop waiting for the store to become writable; None if the request is not waiting.
+    deadline: when to stop waiting for the store to become writable; None if the request is not waiting.
     token:    the fencing token while the process holds the lease, otherwise 0.
     before:   the number of requests ahead of this one, as last reported.
     accepted: True once the request has had a place in the queue.
@@ -61,7 +61,7 @@ class _Request:
     text: str
     wait: bool
     session: bytes
-    patience: float | None = None
+    deadline: float | None = None
     token: int = 0
     before: int | None = None
     accepted: bool = False
@@ -149,7 +149,7 @@ class LeaseRequests:
             if request.token:
                 self._revoke(request, f"this node has lost quorum: {reason}")
             else:
-                request.patience = 0.0
+                request.deadline = 0.0
                 self._queue_again(request)
 
     def is_due(self, now: float) -> bool:
@@ -181,8 +181,8 @@ class LeaseRequests:
         replica = self._replica
         cannot = replica.write_refusal()
         entry = replica.state.get(leases.lease_path(name))
-        places = leases.parse_queue(entry.data) if entry is not None else []
-        sessions = {place.session: number for number, place in enumerate(places)}
+        queue = leases.parse_queue(entry.data) if entry is not None else []
+        sessions = {queued.session: number for number, queued in enumerate(queue)}
         unseen: list[bytes] = []  # sessions that may have a place in the queue that this node cannot see
         if isinstance(cannot, DiskFailed):  # this node would not notice that it has been granted a lease
             for request in self._by_name.get(name, ()):
@@ -191,37 +191,37 @@ class LeaseRequests:
                 if not request.token:
                     self._queue_again(request)
         if cannot is None or isinstance(cannot, DiskFailed):
-            self._release(name, places, unseen, now)  # first: an ended session must not block others
+            self._release(name, queue, unseen, now)  # first: an ended session must not block others
         for request in list(self._by_name.get(name, ())):
             number = sessions.get(request.session)
             if number is not None:
-                self._report_place(request, number, places[number])
+                self._report_position(request, number, queue[number])
             elif request.token and replica.is_readable():
                 self._revoke(request, TAKEN)
             elif cannot is None and not request.asked:
-                request.patience = None
+                request.deadline = None
                 self._acquire(request, now)
             elif cannot is not None and not request.accepted:
                 self._wait_or_refuse(request, cannot, now)
 
     def _wait_or_refuse(self, request: _Request, cannot: ClusterError, now: float) -> None:
         """Refuse the request if the store does not become writable within OPENING seconds."""
-        if request.patience is None:
-            request.patience = now + OPENING
-        if now >= request.patience:
+        if request.deadline is None:
+            request.deadline = now + OPENING
+        if now >= request.deadline:
             self._refuse(request, cannot)
         else:
-            self._scheduled[request.name] = min(request.patience, self._scheduled.get(request.name, request.patience))
+            self._scheduled[request.name] = min(request.deadline, self._scheduled.get(request.name, request.deadline))
 
     def _queue_again(self, request: _Request) -> None:
         """Requeue the request with a new session once the store is writable. The old session is released."""
         request.session, request.asked, request.before = self._entropy(SESSION_BYTES), False, None
 
-    def _report_place(self, request: _Request, number: int, place: QueueEntry) -> None:
+    def _report_position(self, request: _Request, number: int, queued: QueueEntry) -> None:
         request.accepted = True
-        if (request.before, request.token) != (number, place.token):
-            request.before, request.token = number, place.token
-            self._events.append(LeaseUpdate(request.number, number, place.token))
+        if (request.before, request.token) != (number, queued.token):
+            request.before, request.token = number, queued.token
+            self._events.append(LeaseUpdate(request.number, number, queued.token))
 
     def _revoke(self, request: _Request, reason: str) -> None:
         self.remove_request(request.number)
@@ -255,11 +255,11 @@ class LeaseRequests:
         else:
             self._queued[request.name] = None
 
-    def _release(self, name: str, places: list[QueueEntry], unseen: list[bytes], now: float) -> None:
+    def _release(self, name: str, queue: list[QueueEntry], unseen: list[bytes], now: float) -> None:
         """Release the places held by ended sessions and absent nodes."""
         here = {request.session for request in self._by_name.get(name, ())}
-        gone = unseen + [place.session for place in places if place.node == self._me and place.session not in here]
-        away = [place.session for place in places if place.node != self._me and place.node not in self.members]
+        gone = unseen + [queued.session for queued in queue if queued.node == self._me and queued.session not in here]
+        away = [queued.session for queued in queue if queued.node != self._me and queued.node not in self.members]
         if not away:
             self._absent_since.pop(name, None)
         else:

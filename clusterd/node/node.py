@@ -27,7 +27,7 @@ from transport.link.events import Address
 from transport.link.reasons import PathReason
 from transport.witness import RecoveryClaim
 
-DISK_PATIENCE = 2.0
+DISK_WARNING_DELAY = 2.0
 """Seconds after which a starting node that is still waiting for its disk logs a warning."""
 
 
@@ -37,7 +37,7 @@ class Node(Router):
     def start(self, now: float) -> None:
         self._reconfig.start(now)
         self._drain(CONFIG, now)
-        self._disk_late_at = now + DISK_PATIENCE
+        self._disk_late_at = now + DISK_WARNING_DELAY
         self.endpoint.start(now)
         self._pump(now)
 

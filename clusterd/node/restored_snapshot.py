@@ -10,8 +10,8 @@ node's quorum verdicts, and the process accepts the reports only in two cases:
 
 - Without the reporting peers, this node and the other listed nodes have too few votes for quorum. So the reporting
   peers could deny this node quorum anyway.
-- PATIENCE seconds after a report, no other peer is reachable, or this node and the reachable ones have too few votes
-  for quorum.
+- REPORT_DELAY seconds after a report, no other peer is reachable, or this node and the reachable ones have too few
+  votes for quorum.
 
 So in a cluster that stays quorate if any single node fails, one faulty node cannot make another node restart. Rejecting
 a true report does no harm, because only answers from the other peers count in this node's verdicts.
@@ -26,7 +26,7 @@ from dataclasses import dataclass
 
 from transport.ids import NodeId
 
-PATIENCE = 2.0
+REPORT_DELAY = 2.0
 """Seconds before a report is accepted, because other peers may still connect. After startup, all connect within 1 s."""
 
 
@@ -54,7 +54,7 @@ class SnapshotDetector:
         if peer in self.reporters:
             return False
         self.reporters.add(peer)
-        self._judge_at = now + PATIENCE
+        self._judge_at = now + REPORT_DELAY
         return True
 
     def next_timeout(self) -> float | None:
@@ -80,7 +80,7 @@ class SnapshotDetector:
             return True
         if self._judge_at is None or now < self._judge_at:
             return False
-        self._judge_at = now + PATIENCE
+        self._judge_at = now + REPORT_DELAY
         others = (reached & votes.keys()) - self.reporters - {self._me}
         near = votes.get(self._me, 0) + sum(votes[node] for node in others)
         if others and suffice(near):

@@ -258,7 +258,7 @@ class Router:
         self.replica.set_quorate(verdict.quorate, now, refusal_reason(verdict))
         # When votequorum lowers the expected votes, the store's voter set follows through the log, one node at a time.
         lowered = verdict.quorate and self.votequorum.has_lowered_expected_votes
-        self.replica.lower_data_set(frozenset(verdict.members) if lowered else None, now)
+        self.replica.lower_voter_set(frozenset(verdict.members) if lowered else None, now)
         self.device.on_verdict(verdict, now)
         votes_view.publish(self.node_status, verdict, self.active_config.config.quorum, now)
         self._events.append(verdict)

@@ -44,7 +44,7 @@ from transport.service import Multicast
 
 LEAST_EXCLUSION = 0.030
 """The shortest exclusion time in seconds. Lower values in reports are ignored."""
-EXCLUSION_PATIENCE = 1.0
+EXCLUSION_REPORT_TIMEOUT = 1.0
 """Seconds after which members that have not reported a changed exclusion time are assumed to run an older version."""
 _DEADLINE = 10.0
 _VERSION = 1
@@ -353,7 +353,7 @@ class Agreement:
         """Set this node's exclusion time and report it to the other members, which adapt their verdicts to it."""
         self.exclusion = seconds
         if self._members and seconds != self._reported_exclusion:
-            self._reported_exclusion, self._exclusions_due = seconds, now + EXCLUSION_PATIENCE
+            self._reported_exclusion, self._exclusions_due = seconds, now + EXCLUSION_REPORT_TIMEOUT
             self._multicast(_EXCLUSION, Writer().u64(self._ring_seq).u32(round(seconds * 1000)).done())
 
     def _on_exclusion(self, sender: NodeId, ring_seq: int, seconds: float) -> None:
@@ -505,8 +505,8 @@ class Agreement:
 
     def _on_proposal(self, sender: NodeId, change_id: bytes, kind: ChangeKind, body: bytes, now: float) -> None:
         # The initiator's deadline comes first. The other members abort the change only if the initiator has dropped it.
-        patience = _DEADLINE if sender == self._me else 2 * _DEADLINE
-        change = _Change(change_id, kind, body, sender, self._members, set(), now + patience)
+        timeout = _DEADLINE if sender == self._me else 2 * _DEADLINE
+        change = _Change(change_id, kind, body, sender, self._members, set(), now + timeout)
         if self._change is not None:
             if self._finishing is not None and self._finishing[0] == change_id:  # propose it again later
                 self._doubts.unfinished = self._finishing[1]

@@ -30,7 +30,7 @@ INTERVAL = 0.25
 QUORATE = 0.5
 """Seconds that a node must have been outside the ring before nodes with quorum make offers to it. Most nodes join
 sooner."""
-PATIENCE = 0.75
+OFFER_DELAY = 0.75
 """Seconds that a node must have been outside the ring before nodes without quorum make offers to it. This is short
 enough for a quorum verdict within 2 s (docs/reference/guarantees.md, L1)."""
 PIECE = 1000
@@ -100,7 +100,7 @@ class ConfigCatchup:
             return
         self._due = now + INTERVAL
         for node, since in self._outside.items():
-            if now - since >= (QUORATE if quorate else PATIENCE):
+            if now - since >= (QUORATE if quorate else OFFER_DELAY):
                 self._send(node, Writer().u8(FIRST_BYTE).u8(_OFFER).u64(version).done())
 
     def receive(self, sender: NodeId, payload: bytes, now: float, version: int, text: bytes, least: int | None) -> None:

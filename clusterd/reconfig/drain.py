@@ -2,7 +2,7 @@
 
 A removal needs a vote from every member. A node being removed refuses new writes. It votes once its pending writes are
 committed and the other nodes hold its data. The remaining members vote afterwards, so the removed node does not need to
-receive the last vote. After PATIENCE seconds, every member votes regardless, so a hung disk cannot block a removal.
+receive the last vote. After DRAIN_TIMEOUT seconds, every member votes regardless, so a hung disk cannot block it.
 
 Without draining, the removed node would never receive the outcome of its pending writes, because its keys become
 invalid. Moreover, in a two-node cluster, the remaining node could not change the voter set alone
@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 from cfs.replica import Replica
 from transport.ids import NodeId
 
-PATIENCE = 2.0
+DRAIN_TIMEOUT = 2.0
 """Seconds after which a node votes even if it has not been drained."""
 
 
@@ -44,7 +44,7 @@ class Drain:
         if removal == self.removal:
             return
         votes = self._votes()
-        self.removal, self._until, self._timed_out = removal, now + PATIENCE, False
+        self.removal, self._until, self._timed_out = removal, now + DRAIN_TIMEOUT, False
         self._leaving = frozenset(votes.keys() - set(listed))
         self._replica.set_nodes({node: votes[node] for node in listed if node in votes}, now)
         self._replica.hold_writes(self._is_leaving)
@@ -64,7 +64,7 @@ class Drain:
             return True
         if not self._is_leaving:
             return self._leaving.isdisjoint(silent)
-        force, pending = self._replica.log.data_sets(self._replica.committed)
+        force, pending = self._replica.log.voter_sets(self._replica.committed)
         return pending is None and self._me not in force.votes and not self._replica.has_pending
 
     def update(self, under_way: bytes, now: float) -> None:

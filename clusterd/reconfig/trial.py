@@ -41,9 +41,9 @@ STEADY = 2.0
 """Seconds for which all members and links must be up without interruption before a node sends FINE."""
 REPORT_INTERVAL = 1.0
 """Seconds between two reports about what is missing. Proposals to roll back are twice as far apart."""
-QUORUM_PATIENCE = 2.0
+QUORUM_TIMEOUT = 2.0
 """Seconds without quorum before a node switches its links. A membership change takes less time."""
-DISK_PATIENCE = 3.0
+DISK_TIMEOUT = 3.0
 """Seconds after which a member that has not sent AGREED counts as having a failed disk."""
 PREVIOUS_TURN, PRESENT_TURN = 12.0, 4.0
 """Seconds for which the previous text's links are used, and then those of the active text."""
@@ -360,7 +360,7 @@ class Trial:
         if self.record.state is not TrialState.AGREED or not self._quorate or self._me not in self._participants:
             self._disks_due, self._unstored = None, ()
         elif self._disks_due is None:
-            self._disks_due = now + DISK_PATIENCE
+            self._disks_due = now + DISK_TIMEOUT
         elif now >= self._disks_due:
             self._disks_due = now + REPORT_INTERVAL  # a KEPT is ignored during a vote on the rollback
             stored = {node for node, (status, _) in self._reports.items() if status == _AGREED}
@@ -395,8 +395,8 @@ class Trial:
 
     def _choose_links(self, now: float) -> float:
         """Choose the links to use without quorum. Return when to switch."""
-        if now < self._lost_at + QUORUM_PATIENCE:
-            return self._lost_at + QUORUM_PATIENCE
+        if now < self._lost_at + QUORUM_TIMEOUT:
+            return self._lost_at + QUORUM_TIMEOUT
         turns, into = divmod(now - self.deadline, PREVIOUS_TURN + PRESENT_TURN)
         previous = into < PREVIOUS_TURN
         if previous != self.on_previous_links:

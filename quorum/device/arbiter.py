@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from quorum.device.clusters import Clusters
 from quorum.device.disk import Disk
 from quorum.device.events import Close, EnrollReply, Event
-from quorum.device.session import Session
+from quorum.device.session import ClientSession
 from quorum.device.status import ArbiterStatus
 from quorum.rate_limited_log import RateLimitedLog
 from transport.core import Log
@@ -35,7 +35,7 @@ class Arbiter:
         self._log = RateLimitedLog(log)
         self._disk = Disk(self._events, self._log, now)
         self._clusters = Clusters(records, now if restarted else None, self._disk, self._events, log)
-        self._sessions: dict[int, Session] = {}
+        self._sessions: dict[int, ClientSession] = {}
         self._due = self._disk.next_timeout()  # none is earlier, so most messages need not look at all connections
 
     def on_connected(self, client: int, address: str, now: float) -> None:
@@ -44,7 +44,7 @@ class Arbiter:
         if len(self._sessions) >= MAX_CONNECTIONS:
             self._events.append(Close(client, "too many connections"))
             return
-        session = self._sessions[client] = Session(client, address, self._clusters, self._events, self._log, now)
+        session = self._sessions[client] = ClientSession(client, address, self._clusters, self._events, self._log, now)
         self._after(session)
 
     def receive(self, client: int, data: bytes, now: float) -> None:
@@ -130,7 +130,7 @@ class Arbiter:
         self._clusters.handle_timeout(now)
         self._find_next_deadline()
 
-    def _after(self, session: Session) -> None:
+    def _after(self, session: ClientSession) -> None:
         """Note the deadlines that this session's input may have changed, and forget the session if it has ended."""
         self._due = min(self._due, session.next_timeout(), self._disk.next_timeout())
         if not session.is_open:

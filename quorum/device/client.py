@@ -27,14 +27,14 @@ from quorum.device.heuristics import Heuristics
 from quorum.device.options import DeviceOptions
 from quorum.device.refusals import describe_refusal
 from quorum.device.reports import Membership, Reports
-from quorum.device.types import PATIENCE, Vote, WitnessOffer
+from quorum.device.types import SILENT_HEARTBEATS, Vote, WitnessOffer
 from quorum.device.wire import (
     KINDS,
     SUPPORTED_MESSAGES,
     SUPPORTED_OPTIONS,
     ErrorCode,
-    Kind,
     Message,
+    MessageKind,
     Tls,
     decode,
     encode,
@@ -54,7 +54,13 @@ MOST_VOTES = 100
 """The maximum number of votes between two echo requests. Each may cause a message to all members."""
 KEEP_ACTIVE_PARTITION = 23
 """The number of this option in an arbiter's list. Arbiters before corosync-qnetd 3.0.1 lack it."""
-_REPLIES = {Kind.SET_OPTION_REPLY, Kind.ECHO_REPLY, Kind.NODE_LIST_REPLY, Kind.HEURISTICS_CHANGE_REPLY, Kind.VOTE_INFO}
+_REPLIES = {
+    MessageKind.SET_OPTION_REPLY,
+    MessageKind.ECHO_REPLY,
+    MessageKind.NODE_LIST_REPLY,
+    MessageKind.HEURISTICS_CHANGE_REPLY,
+    MessageKind.VOTE_INFO,
+}
 
 
 class Step(Enum):
@@ -82,7 +88,7 @@ class Attempt:
 
 
 @dataclass(slots=True)
-class Session:
+class Established:
     """An accepted connection.
 
     witness: the arbiter supports the witness extension.
@@ -156,7 +162,7 @@ class DeviceClient:
         self._has_lease = has_lease
         self._entropy = entropy
         self._log = RateLimitedLog(log)
-        self._phase: Pause | Attempt | Session = Pause(math.inf)  # until the first ring has formed
+        self._phase: Pause | Attempt | Established = Pause(math.inf)  # until the first ring has formed
         self._failures = 0
         self._quorate = True
         self._problem = ""  # as logged; "" once the arbiter has answered a heartbeat
@@ -177,7 +183,7 @@ class DeviceClient:
             self._heartbeat = Heartbeat(now, self._heartbeat.samples)
             self._splitter = FrameSplitter(KINDS)
             self._allowance = TokenBucket(BYTES_PER_SECOND, MAX_BYTES, now)
-            self._request(Message(Kind.PREINIT, cluster=self._cluster), now)
+            self._request(Message(MessageKind.PREINIT, cluster=self._cluster), now)
             self._enter(Attempt(Step.GREETING, now + self.options.connect_timeout), now)
 
     def on_secured(self, now: float) -> None:
@@ -187,7 +193,7 @@ class DeviceClient:
         self._splitter = FrameSplitter(KINDS)  # anyone could have sent the rest of the clear text
         interval = self._heartbeat.interval
         introduction = Message(
-            Kind.INIT,
+            MessageKind.INIT,
             messages=SUPPORTED_MESSAGES,
             options=SUPPORTED_OPTIONS,
             node=self.me,
@@ -236,11 +242,11 @@ class DeviceClient:
     def close(self, now: float) -> None:
         """End the client, because this node is leaving or no longer has a quorum device. Its vote ends at once."""
         phase = self._phase
-        if isinstance(phase, Session):
+        if isinstance(phase, Established):
             self._ballot = Ballot()
             self._publish(now)
             if phase.witness:
-                self._request(Message(Kind.ECHO_REQUEST, release=True), now)
+                self._request(Message(MessageKind.ECHO_REQUEST, release=True), now)
         if not isinstance(phase, Pause):
             self._close("this node no longer needs it", now)
         self._phase = Pause(math.inf)
@@ -307,7 +313,7 @@ class DeviceClient:
 
         Raises Refused if there is no connection to a witness, or if the members' stores are not known yet.
         """
-        if not isinstance(self._phase, Session) or not self._phase.witness:
+        if not isinstance(self._phase, Established) or not self._phase.witness:
             raise Refused("the arbiter is not connected, but must record the recovery: try again later")
         self._reports.confirmation = confirmation
         self._report(now)
@@ -321,7 +327,7 @@ class DeviceClient:
 
     def next_timeout(self) -> float | None:
         phase = self._phase
-        if isinstance(phase, Session):
+        if isinstance(phase, Established):
             due = min(phase.echo_at, self._heartbeat.lost_at, self._reports.heuristics.due_at)
         else:
             due = phase.until if isinstance(phase, Pause) else phase.deadline
@@ -333,7 +339,7 @@ class DeviceClient:
         if self.vote.cast and now >= self._vote_until:
             self._publish(now, broken=True)  # the vote counts again if a late reply renews it
         phase = self._phase
-        if isinstance(phase, Session):
+        if isinstance(phase, Established):
             self._check_session(phase, now)
         elif isinstance(phase, Attempt) and now >= phase.deadline:
             self._close(f"no answer within {self.options.connect_timeout:.0f} s while {phase.step.value}", now)
@@ -341,13 +347,13 @@ class DeviceClient:
             self._enter(Attempt(Step.CONNECTING, now + self.options.connect_timeout), now)
             self.events.append(Connect(self.options))
 
-    def _check_session(self, session: Session, now: float) -> None:
+    def _check_session(self, session: Established, now: float) -> None:
         if now >= self._heartbeat.lost_at:
             self._close(f"no answer for {GIVE_UP:.0f} heartbeats of {self._heartbeat.interval:.0f} s", now)
             return
         if now >= session.echo_at:
             session.echo_at, session.votes = now + self._heartbeat.interval / 2, 0
-            self._request(Message(Kind.ECHO_REQUEST), now)
+            self._request(Message(MessageKind.ECHO_REQUEST), now)
         if now >= self._reports.heuristics.due_at:
             self._run_heuristics(now, regular=True)
 
@@ -361,13 +367,13 @@ class DeviceClient:
     def _on_message(self, message: Message, now: float) -> None:
         phase, kind = self._phase, message.kind
         self._heartbeat.on_reply(kind, message.seq, now)
-        if kind == Kind.SERVER_ERROR:
+        if kind == MessageKind.SERVER_ERROR:
             self._refuse(message.error or 0, now)
-        elif isinstance(phase, Session):
+        elif isinstance(phase, Established):
             self._on_session_message(phase, message, now)
-        elif self._step is Step.GREETING and kind == Kind.PREINIT_REPLY and message.seq == self._seq:
+        elif self._step is Step.GREETING and kind == MessageKind.PREINIT_REPLY and message.seq == self._seq:
             self._start_tls(message.tls, now)
-        elif self._step is Step.INTRODUCING and kind == Kind.INIT_REPLY and message.seq == self._seq:
+        elif self._step is Step.INTRODUCING and kind == MessageKind.INIT_REPLY and message.seq == self._seq:
             self._start_session(message, now)
         else:
             self._close(f"unexpected message {kind.name}", now)
@@ -376,7 +382,7 @@ class DeviceClient:
         if tls == Tls.UNSUPPORTED:
             self._close("it does not offer TLS", now, "refused")
             return
-        self._request(Message(Kind.STARTTLS), now)
+        self._request(Message(MessageKind.STARTTLS), now)
         self.events.append(StartTls())
         self._enter(Attempt(Step.SECURING, now + self.options.connect_timeout), now)
 
@@ -388,15 +394,17 @@ class DeviceClient:
         if not witness:
             self._ballot = Ballot(pending=True)
         self._reports.start_connection(witness)
-        self._enter(Session(witness, now + self._heartbeat.interval / 2), now)
+        self._enter(Established(witness, now + self._heartbeat.interval / 2), now)
         self._status = ClientStatus("connected", now)
         if not self._problem:
             self._log_connection(witness)
         if KEEP_ACTIVE_PARTITION in (reply.options or ()):
-            self._request(Message(Kind.SET_OPTION, keep_active_partition=self.options.keep_active_partition), now)
+            self._request(
+                Message(MessageKind.SET_OPTION, keep_active_partition=self.options.keep_active_partition), now
+            )
         self._publish(now)
 
-    def _on_session_message(self, session: Session, message: Message, now: float) -> None:
+    def _on_session_message(self, session: Established, message: Message, now: float) -> None:
         kind = message.kind
         session.votes += message.vote is not None
         if kind not in _REPLIES or session.votes > MOST_VOTES:
@@ -407,19 +415,19 @@ class DeviceClient:
         refused = False
         if message.vote is not None and message.ring is not None:
             refused = self._on_vote(session, message.vote, message.ring)
-        if kind == Kind.SET_OPTION_REPLY and message.heartbeat_ms is not None:
+        if kind == MessageKind.SET_OPTION_REPLY and message.heartbeat_ms is not None:
             self._heartbeat.on_confirmed(message.heartbeat_ms / 1000)
-        elif kind == Kind.ECHO_REPLY:
+        elif kind == MessageKind.ECHO_REPLY:
             self._failures = 0
             if self._problem:
                 self._problem = ""
                 self._log_connection(session.witness)
             self._adapt_heartbeat(now)
         self._publish(now, broken=refused)
-        if kind == Kind.VOTE_INFO:  # only now: the reply proves that the vote has taken effect
-            self._send(Message(Kind.VOTE_INFO_REPLY, seq=message.seq), now)
+        if kind == MessageKind.VOTE_INFO:  # only now: the reply proves that the vote has taken effect
+            self._send(Message(MessageKind.VOTE_INFO_REPLY, seq=message.seq), now)
 
-    def _on_vote(self, session: Session, vote: Vote, ring: RingId) -> bool:
+    def _on_vote(self, session: Established, vote: Vote, ring: RingId) -> bool:
         """Apply a vote, and return True if the arbiter refuses this ring.
 
         A vote for another ring than the current one, or from before its list of members, is ignored.
@@ -438,7 +446,9 @@ class DeviceClient:
     def _adapt_heartbeat(self, now: float) -> None:
         """Request another heartbeat interval if the round trip has changed."""
         if interval := self._heartbeat.next_interval():
-            request = Message(Kind.SET_OPTION, heartbeat_ms=round(interval * 1000), witness=self._offer(interval))
+            request = Message(
+                MessageKind.SET_OPTION, heartbeat_ms=round(interval * 1000), witness=self._offer(interval)
+            )
             self._request(request, now)
 
     # -- implementation --------------------------------------------------------------------------------------
@@ -456,16 +466,16 @@ class DeviceClient:
         return min(self._ballot.until, self._heartbeat.valid_until)
 
     def _offer(self, interval: float) -> WitnessOffer:
-        return WitnessOffer(hold=PATIENCE * interval + self._hold)
+        return WitnessOffer(hold=SILENT_HEARTBEATS * interval + self._hold)
 
-    def _enter(self, phase: Pause | Attempt | Session, now: float) -> None:
+    def _enter(self, phase: Pause | Attempt | Established, now: float) -> None:
         self._log.now = now
         self._phase = phase
 
     def _report(self, now: float) -> None:
         """Send everything that the arbiter does not know yet."""
         has_lease = self._has_lease(now)
-        while isinstance(self._phase, Session) and (message := self._reports.next_message(has_lease)) is not None:
+        while isinstance(self._phase, Established) and (message := self._reports.next_message(has_lease)) is not None:
             self._request(message, now)
 
     def _run_heuristics(self, now: float, regular: bool = False) -> None:
@@ -474,7 +484,7 @@ class DeviceClient:
 
     def _publish(self, now: float, broken: bool = False) -> None:
         """Report the vote if it has changed. broken: the arbiter may have voted for other nodes."""
-        session, ballot = self._phase if isinstance(self._phase, Session) else None, self._ballot
+        session, ballot = self._phase if isinstance(self._phase, Established) else None, self._ballot
         cast = ballot.cast and now < self._vote_until
         vote = VoteChanged(
             ring_id=self._ring,
@@ -507,7 +517,7 @@ class DeviceClient:
 
     def _lose(self, reason: str, now: float, state: Literal["connecting", "refused"] = "connecting") -> None:
         """Handle the end of a connection or attempt, and wait for the next one."""
-        was_connected = isinstance(self._phase, Session)
+        was_connected = isinstance(self._phase, Established)
         self._ballot = replace(self._ballot, until=self._vote_until) if self._ballot.witness else Ballot(pending=True)
         longest = min(FIRST_PAUSE * 2**self._failures, LONGEST_PAUSE if self._quorate else LONGEST_IF_NEEDED)
         self._failures = min(self._failures + 1, 16)

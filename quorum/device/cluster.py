@@ -6,8 +6,8 @@ from collections import deque
 from dataclasses import dataclass
 
 from quorum.device.events import Event, Send
-from quorum.device.types import PATIENCE, Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
-from quorum.device.wire import Kind, Message, encode
+from quorum.device.types import SILENT_HEARTBEATS, Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
+from quorum.device.wire import Message, MessageKind, encode
 from transport.ids import NO_RING, NodeId, RingId
 from transport.token_bucket import TokenBucket
 from transport.witness import RecoveryClaim, Stores, WitnessAnswer
@@ -77,7 +77,7 @@ class Member:
     def hold(self) -> float:
         """The seconds for which the node may count a vote after its last message."""
         longest = self.witness.hold if self.witness else 0.0
-        return min(MAX_HOLD, max(longest, PATIENCE * self.heartbeat))
+        return min(MAX_HOLD, max(longest, SILENT_HEARTBEATS * self.heartbeat))
 
     def record_vote(self, vote: Vote, now: float) -> None:
         if vote in (Vote.ACK, Vote.NACK) and vote != self.vote:
@@ -113,7 +113,7 @@ class Cluster:
         """Send a vote that the node has not asked for. Its reply contains `member.seq`."""
         member.seq += 1
         member.record_vote(vote, now)
-        self.send(member, Message(Kind.VOTE_INFO, seq=member.seq, vote=vote, ring=member.ring, answer=answer))
+        self.send(member, Message(MessageKind.VOTE_INFO, seq=member.seq, vote=vote, ring=member.ring, answer=answer))
 
     def score(self, nodes: tuple[NodeId, ...]) -> tuple[int, int]:
         """Return the score of a part and its number of connected nodes.

@@ -15,8 +15,8 @@ import math
 from collections import deque
 from collections.abc import Iterable
 
-from quorum.device.types import PATIENCE
-from quorum.device.wire import Kind
+from quorum.device.types import SILENT_HEARTBEATS
+from quorum.device.wire import MessageKind
 
 SHORTEST, LONGEST = 1.0, 120.0
 """Limits of the heartbeat interval in seconds, as real arbiters enforce them."""
@@ -30,12 +30,12 @@ _SAMPLES = 5
 _MAX_WAITING = 256
 
 REPLIES = {
-    Kind.PREINIT: Kind.PREINIT_REPLY,
-    Kind.INIT: Kind.INIT_REPLY,
-    Kind.SET_OPTION: Kind.SET_OPTION_REPLY,
-    Kind.ECHO_REQUEST: Kind.ECHO_REPLY,
-    Kind.NODE_LIST: Kind.NODE_LIST_REPLY,
-    Kind.HEURISTICS_CHANGE: Kind.HEURISTICS_CHANGE_REPLY,
+    MessageKind.PREINIT: MessageKind.PREINIT_REPLY,
+    MessageKind.INIT: MessageKind.INIT_REPLY,
+    MessageKind.SET_OPTION: MessageKind.SET_OPTION_REPLY,
+    MessageKind.ECHO_REQUEST: MessageKind.ECHO_REPLY,
+    MessageKind.NODE_LIST: MessageKind.NODE_LIST_REPLY,
+    MessageKind.HEURISTICS_CHANGE: MessageKind.HEURISTICS_CHANGE_REPLY,
 }
 
 
@@ -61,7 +61,7 @@ class Heartbeat:
         self.interval = interval_for(self.round_trip)
         self.answered = now
         self._measured_at = -math.inf
-        self._waiting: deque[tuple[Kind, int, float]] = deque()
+        self._waiting: deque[tuple[MessageKind, int, float]] = deque()
         self._requested = 0.0  # the longer interval that the arbiter has not confirmed yet
 
     @property
@@ -72,18 +72,18 @@ class Heartbeat:
     @property
     def valid_until(self) -> float:
         """The time until which a vote from this connection counts."""
-        return self.answered + CLOCKS * PATIENCE * self.interval
+        return self.answered + CLOCKS * SILENT_HEARTBEATS * self.interval
 
     @property
     def lost_at(self) -> float:
         """The time at which the connection counts as lost if no answer arrives."""
         return self.answered + GIVE_UP * max(self.interval, self._requested)
 
-    def on_sent(self, kind: Kind, seq: int, now: float) -> None:
+    def on_sent(self, kind: MessageKind, seq: int, now: float) -> None:
         if kind in REPLIES and len(self._waiting) < _MAX_WAITING:
             self._waiting.append((REPLIES[kind], seq, now))
 
-    def on_reply(self, kind: Kind, seq: int | None, now: float) -> None:
+    def on_reply(self, kind: MessageKind, seq: int | None, now: float) -> None:
         """Record a reply. It also proves that the arbiter has received all earlier messages."""
         position = next((i for i, waiting in enumerate(self._waiting) if waiting[:2] == (kind, seq)), None)
         if position is None:
@@ -91,7 +91,7 @@ class Heartbeat:
         for _ in range(position + 1):
             sent_at = self._waiting.popleft()[2]
         self.answered = max(self.answered, sent_at)
-        is_immediate = kind in (Kind.ECHO_REPLY, Kind.PREINIT_REPLY)
+        is_immediate = kind in (MessageKind.ECHO_REPLY, MessageKind.PREINIT_REPLY)
         if is_immediate and sent_at >= self._measured_at:  # requests that waited together are one measurement
             self.samples.append(now - sent_at)
             self._measured_at = now

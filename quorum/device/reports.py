@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from quorum.device.heuristics import Heuristics
-from quorum.device.wire import Kind, ListedNode, ListType, Message, NodeState
+from quorum.device.wire import ListedNode, ListType, Message, MessageKind, NodeState
 from transport.ids import NO_RING, NodeId, RingId
 from transport.witness import RecoveryClaim, Stores
 
@@ -95,17 +95,19 @@ class Reports:
             kind = ListType.INITIAL_CONFIG if sent.config is None else ListType.CHANGED_CONFIG
             sent.config = config
             nodes = tuple(map(ListedNode, config.nodes))
-            return Message(Kind.NODE_LIST, list_type=kind, config_version=config.version, nodes=nodes)
+            return Message(MessageKind.NODE_LIST, list_type=kind, config_version=config.version, nodes=nodes)
         is_due = self._membership_is_due()
         self.awaits_lease = is_due and sent.witness and not has_lease
         if is_due and not self.awaits_lease:
             return self._membership_message()
         if sent.membership is not None and passed is not None and passed != sent.passed:
             sent.passed = passed
-            return Message(Kind.HEURISTICS_CHANGE, heuristics=passed)
+            return Message(MessageKind.HEURISTICS_CHANGE, heuristics=passed)
         if verdict is not None and verdict != sent.verdict:
             sent.verdict = verdict
-            return Message(Kind.NODE_LIST, list_type=ListType.QUORUM, quorate=verdict.quorate, nodes=verdict.nodes)
+            return Message(
+                MessageKind.NODE_LIST, list_type=ListType.QUORUM, quorate=verdict.quorate, nodes=verdict.nodes
+            )
         return None
 
     def _known_membership(self) -> Membership:
@@ -123,7 +125,7 @@ class Reports:
         sent.membership, sent.passed = now, self.heuristics.passed
         confirmation, self.confirmation = self.confirmation, None
         return Message(
-            Kind.NODE_LIST,
+            MessageKind.NODE_LIST,
             list_type=ListType.MEMBERSHIP,
             ring=now.ring,
             nodes=tuple(map(ListedNode, now.members)),

@@ -15,15 +15,15 @@ from quorum.device.clusters import RULES, Clusters
 from quorum.device.events import Close, Enroll, EnrollReply, Event, Send, StartTls
 from quorum.device.frames import MAX_FRAME, Frame, FrameSplitter
 from quorum.device.rules import VotingRule
-from quorum.device.types import PATIENCE, Algorithm, TieBreaker, Vote, WitnessOffer
+from quorum.device.types import SILENT_HEARTBEATS, Algorithm, TieBreaker, Vote, WitnessOffer
 from quorum.device.wire import (
     KINDS,
     SUPPORTED_MESSAGES,
     SUPPORTED_OPTIONS,
     ErrorCode,
-    Kind,
     ListType,
     Message,
+    MessageKind,
     Tls,
     echo_reply,
     encode,
@@ -34,7 +34,7 @@ from transport.ids import NO_RING
 from transport.token_bucket import TokenBucket
 
 MIN_HEARTBEAT_MS, MAX_HEARTBEAT_MS = 1000, 120_000
-PATIENCE_BEFORE_INIT = 30.0
+INIT_TIMEOUT = 30.0
 """Seconds without a message after which a connection is closed before INIT."""
 BURST = 100
 """Messages that a connection may send at once."""
@@ -42,15 +42,28 @@ PER_SECOND = 10.0
 """Messages per second after a burst. A connection with more is closed. A node sends about two."""
 _FROM_ARBITER = frozenset(
     (
-        *(Kind.PREINIT_REPLY, Kind.INIT_REPLY, Kind.SERVER_ERROR, Kind.SET_OPTION_REPLY, Kind.ECHO_REPLY),
-        *(Kind.NODE_LIST_REPLY, Kind.ASK_FOR_VOTE_REPLY, Kind.VOTE_INFO, Kind.HEURISTICS_CHANGE_REPLY),
-        Kind.ENROLL_REPLY,
+        *(
+            MessageKind.PREINIT_REPLY,
+            MessageKind.INIT_REPLY,
+            MessageKind.SERVER_ERROR,
+            MessageKind.SET_OPTION_REPLY,
+            MessageKind.ECHO_REPLY,
+        ),
+        *(
+            MessageKind.NODE_LIST_REPLY,
+            MessageKind.ASK_FOR_VOTE_REPLY,
+            MessageKind.VOTE_INFO,
+            MessageKind.HEURISTICS_CHANGE_REPLY,
+        ),
+        MessageKind.ENROLL_REPLY,
     )
 )
-_EXPENSIVE = frozenset((Kind.SET_OPTION, Kind.NODE_LIST, Kind.ASK_FOR_VOTE, Kind.HEURISTICS_CHANGE))
+_EXPENSIVE = frozenset(
+    (MessageKind.SET_OPTION, MessageKind.NODE_LIST, MessageKind.ASK_FOR_VOTE, MessageKind.HEURISTICS_CHANGE)
+)
 
 
-class Session:
+class ClientSession:
     """One connection.
 
     alias:   the name of the cluster that the node joins instead of that in its certificate, or "".
@@ -102,7 +115,7 @@ class Session:
     @property
     def silent_at(self) -> float:
         """The time at which the connection is closed unless a message arrives."""
-        return self._received_at + (PATIENCE * self.member.heartbeat if self.member else PATIENCE_BEFORE_INIT)
+        return self._received_at + (SILENT_HEARTBEATS * self.member.heartbeat if self.member else INIT_TIMEOUT)
 
     def next_timeout(self) -> float:
         """Return the earliest deadline of the connection, and of the cluster that it has joined or just left."""
@@ -136,7 +149,9 @@ class Session:
         seq, self._enrolling = self._enrolling, None
         if seq is None:
             return
-        message = Message(Kind.ENROLL_REPLY, seq=seq, clock_ms=round(reply.date * 1000), stage=reply.stage or None)
+        message = Message(
+            MessageKind.ENROLL_REPLY, seq=seq, clock_ms=round(reply.date * 1000), stage=reply.stage or None
+        )
         if reply.refusal:
             message.refusal = reply.refusal
         else:
@@ -156,7 +171,7 @@ class Session:
         if frame.skipped:
             self._refuse(None, ErrorCode.MESSAGE_TOO_LONG)
             return
-        message = Message(Kind(frame.kind))
+        message = Message(MessageKind(frame.kind))
         if self.member is not None and self._rule is not None:
             self._received_at = now
             self._rule.on_message(self.member, now)
@@ -174,13 +189,13 @@ class Session:
         kind = message.kind
         if kind in _FROM_ARBITER:
             return ErrorCode.UNEXPECTED_MESSAGE
-        if kind == Kind.PREINIT:
+        if kind == MessageKind.PREINIT:
             return self._on_preinit(message)
-        if kind == Kind.STARTTLS:
+        if kind == MessageKind.STARTTLS:
             return self._on_starttls()
         if self._certified is None:
             return ErrorCode.TLS_REQUIRED
-        if kind == Kind.ENROLL:
+        if kind == MessageKind.ENROLL:
             return self._on_enroll(message, self._certified)
         if not self._certified or self._certified.casefold() != (self._name or "").casefold():
             self._complain(f"no certificate of cluster {(self._name or '')[:64]!r}")
@@ -190,7 +205,7 @@ class Session:
             self._complain("too many decisions about one cluster")
             self.close("too many decisions about one cluster", now)
             return ErrorCode.NO_ERROR
-        if kind == Kind.INIT:
+        if kind == MessageKind.INIT:
             self._on_init(message, self.alias or self._certified, now)
             return ErrorCode.NO_ERROR
         if self.member is None or self._rule is None:
@@ -205,7 +220,7 @@ class Session:
         if message.cluster is None:
             return ErrorCode.OPTION_MISSING
         self._name = message.cluster
-        self._send(Message(Kind.PREINIT_REPLY, seq=message.seq, tls=Tls.REQUIRED, certificate_required=True))
+        self._send(Message(MessageKind.PREINIT_REPLY, seq=message.seq, tls=Tls.REQUIRED, certificate_required=True))
         return ErrorCode.NO_ERROR
 
     def _on_starttls(self) -> ErrorCode:
@@ -239,7 +254,7 @@ class Session:
             self._complain(f"node {message.node} of cluster {cluster} refused: {error.name}")
         self._send(
             Message(
-                Kind.INIT_REPLY,
+                MessageKind.INIT_REPLY,
                 seq=message.seq,
                 error=error,
                 messages=SUPPORTED_MESSAGES,
@@ -275,27 +290,29 @@ class Session:
     def _on_request(self, message: Message, frame: Frame, member: Member, rule: VotingRule, now: float) -> ErrorCode:
         """Process a complete message of a node that has passed all checks."""
         kind, seq = message.kind, message.seq or 0
-        if kind == Kind.ECHO_REQUEST:
+        if kind == MessageKind.ECHO_REQUEST:
             if message.release:
                 rule.on_release(member, now)
             self._events.append(Send(self.client, echo_reply(frame)))
-        elif kind == Kind.SET_OPTION:
+        elif kind == MessageKind.SET_OPTION:
             return self._on_option(message, member, rule, now)
-        elif kind == Kind.NODE_LIST:
+        elif kind == MessageKind.NODE_LIST:
             return self._on_node_list(message, member, rule, now)
-        elif kind == Kind.VOTE_INFO_REPLY:
+        elif kind == MessageKind.VOTE_INFO_REPLY:
             rule.on_vote_received(member, seq, now)
-        elif kind == Kind.ASK_FOR_VOTE:
+        elif kind == MessageKind.ASK_FOR_VOTE:
             vote = rule.on_vote_requested(member, now)
             if isinstance(vote, ErrorCode):
                 return vote
             member.record_vote(vote, now)
-            self._send(Message(Kind.ASK_FOR_VOTE_REPLY, seq=seq, vote=vote, ring=member.ring))
-        elif kind == Kind.HEURISTICS_CHANGE:
+            self._send(Message(MessageKind.ASK_FOR_VOTE_REPLY, seq=seq, vote=vote, ring=member.ring))
+        elif kind == MessageKind.HEURISTICS_CHANGE:
             member.heuristics = message.heuristics
             vote = rule.on_heuristics(member, now)
             passed = message.heuristics
-            self._send(Message(Kind.HEURISTICS_CHANGE_REPLY, seq=seq, vote=vote, ring=member.ring, heuristics=passed))
+            self._send(
+                Message(MessageKind.HEURISTICS_CHANGE_REPLY, seq=seq, vote=vote, ring=member.ring, heuristics=passed)
+            )
         return ErrorCode.NO_ERROR
 
     def _on_option(self, message: Message, member: Member, rule: VotingRule, now: float) -> ErrorCode:
@@ -308,7 +325,7 @@ class Session:
         if message.witness is not None and member.witness is not None:
             member.witness = message.witness
         rule.on_option(member, now)
-        reply = Message(Kind.SET_OPTION_REPLY, seq=message.seq, heartbeat_ms=message.heartbeat_ms)
+        reply = Message(MessageKind.SET_OPTION_REPLY, seq=message.seq, heartbeat_ms=message.heartbeat_ms)
         reply.keep_active_partition = message.keep_active_partition
         self._send(reply)
         return ErrorCode.NO_ERROR
@@ -334,7 +351,12 @@ class Session:
             member.record_vote(vote, now)
             self._send(
                 Message(
-                    Kind.NODE_LIST_REPLY, seq=seq, list_type=kind, ring=member.ring, vote=vote, answer=member.answer
+                    MessageKind.NODE_LIST_REPLY,
+                    seq=seq,
+                    list_type=kind,
+                    ring=member.ring,
+                    vote=vote,
+                    answer=member.answer,
                 )
             )
         return ErrorCode.NO_ERROR
@@ -346,7 +368,7 @@ class Session:
 
     def _refuse(self, seq: int | None, error: ErrorCode) -> None:
         self._complain(f"message refused: {error.name}")
-        self._send(Message(Kind.SERVER_ERROR, seq=seq, error=error))
+        self._send(Message(MessageKind.SERVER_ERROR, seq=seq, error=error))
 
     def _complain(self, text: str) -> None:
         """Log the first error of this connection."""

@@ -8,7 +8,7 @@ from enum import IntEnum
 from transport.ids import NodeId
 
 DEFAULT_PORT = 5403
-PATIENCE = 1.5
+SILENT_HEARTBEATS = 1.5
 """The heartbeats without a message after which an arbiter considers a node disconnected."""
 
 

@@ -33,7 +33,7 @@ from transport.ids import NodeId, RingId
 from transport.witness import RecoveryClaim, Stores, WitnessAnswer
 
 
-class Kind(IntEnum):
+class MessageKind(IntEnum):
     """The kinds of messages."""
 
     PREINIT = 0
@@ -58,7 +58,7 @@ class Kind(IntEnum):
     ENROLL_REPLY = 0x7702
 
 
-KINDS = frozenset(int(kind) for kind in Kind)
+KINDS = frozenset(int(kind) for kind in MessageKind)
 SUPPORTED_MESSAGES = tuple(range(18))
 """The kinds that real peers know. They must not see others in the list."""
 SUPPORTED_OPTIONS = tuple(range(24))
@@ -128,7 +128,7 @@ class Message:
     heuristics: True if the checks passed, False if they failed, None if there are none.
     """
 
-    kind: Kind
+    kind: MessageKind
     seq: int | None = None
     cluster: str | None = None
     tls: Tls | None = None
@@ -184,7 +184,7 @@ class Message:
     def missing(self) -> str | None:
         """Return the name of a field that the receiver requires and that is absent, or None."""
         required = _REQUIRED.get(self.kind, ())
-        if self.kind == Kind.NODE_LIST and self.list_type is not None:
+        if self.kind == MessageKind.NODE_LIST and self.list_type is not None:
             required += _REQUIRED_IN_LIST[self.list_type]
         for name in required:
             if getattr(self, name) is None:
@@ -211,7 +211,7 @@ def decode(frame: Frame) -> Message:
     """Decode a frame. Raises WireError if it was skipped, contains an invalid field, or lacks a required one."""
     if frame.skipped or frame.kind not in KINDS:
         raise WireError(f"unknown or too long message: kind {frame.kind}, {frame.length} bytes")
-    message = Message(Kind(frame.kind))
+    message = Message(MessageKind(frame.kind))
     message.read(frame.body)
     missing = message.missing()
     if missing is not None:
@@ -221,7 +221,7 @@ def decode(frame: Frame) -> Message:
 
 def echo_reply(request: Frame) -> bytes:
     """Return the reply to an echo request: the same bytes, including unknown fields."""
-    return encode_frame(Kind.ECHO_REPLY, request.body)
+    return encode_frame(MessageKind.ECHO_REPLY, request.body)
 
 
 # --- single fields ---------------------------------------------------------------------------------------------------
@@ -366,57 +366,57 @@ _FIELDS: dict[int, _Field] = {
 }
 _NUMBERS = {field.name: number for number, field in _FIELDS.items()}
 
-FIELDS_OF: dict[Kind, tuple[str, ...]] = {
-    Kind.PREINIT: ("seq", "cluster"),
-    Kind.PREINIT_REPLY: ("seq", "tls", "certificate_required"),
-    Kind.STARTTLS: ("seq",),
-    Kind.INIT: (
+FIELDS_OF: dict[MessageKind, tuple[str, ...]] = {
+    MessageKind.PREINIT: ("seq", "cluster"),
+    MessageKind.PREINIT_REPLY: ("seq", "tls", "certificate_required"),
+    MessageKind.STARTTLS: ("seq",),
+    MessageKind.INIT: (
         *("seq", "messages", "options", "node", "algorithm", "heartbeat_ms", "tie_breaker", "ring"),
         "witness",
     ),
-    Kind.INIT_REPLY: (
+    MessageKind.INIT_REPLY: (
         *("error", "messages", "options", "seq", "max_request", "max_reply", "algorithms"),
         "witness",
     ),
-    Kind.SERVER_ERROR: ("seq", "error"),
-    Kind.SET_OPTION: ("seq", "heartbeat_ms", "keep_active_partition", "witness"),
-    Kind.SET_OPTION_REPLY: ("seq", "heartbeat_ms", "keep_active_partition"),
-    Kind.ECHO_REQUEST: ("seq", "release"),
-    Kind.ECHO_REPLY: ("seq", "release"),
-    Kind.NODE_LIST: (
+    MessageKind.SERVER_ERROR: ("seq", "error"),
+    MessageKind.SET_OPTION: ("seq", "heartbeat_ms", "keep_active_partition", "witness"),
+    MessageKind.SET_OPTION_REPLY: ("seq", "heartbeat_ms", "keep_active_partition"),
+    MessageKind.ECHO_REQUEST: ("seq", "release"),
+    MessageKind.ECHO_REPLY: ("seq", "release"),
+    MessageKind.NODE_LIST: (
         *("seq", "list_type", "config_version", "ring", "quorate", "nodes", "heuristics"),
         *("stores", "confirmation"),
     ),
-    Kind.NODE_LIST_REPLY: ("seq", "list_type", "ring", "vote", "answer"),
-    Kind.ASK_FOR_VOTE: ("seq",),
-    Kind.ASK_FOR_VOTE_REPLY: ("seq", "vote", "ring"),
-    Kind.VOTE_INFO: ("seq", "vote", "ring", "answer"),
-    Kind.VOTE_INFO_REPLY: ("seq",),
-    Kind.HEURISTICS_CHANGE: ("seq", "heuristics"),
-    Kind.HEURISTICS_CHANGE_REPLY: ("seq", "vote", "ring", "heuristics"),
-    Kind.ENROLL: ("seq", "cluster", "token", "request", "certificate", "stage"),
-    Kind.ENROLL_REPLY: ("seq", "certificate", "authority", "refusal", "clock_ms", "stage"),
+    MessageKind.NODE_LIST_REPLY: ("seq", "list_type", "ring", "vote", "answer"),
+    MessageKind.ASK_FOR_VOTE: ("seq",),
+    MessageKind.ASK_FOR_VOTE_REPLY: ("seq", "vote", "ring"),
+    MessageKind.VOTE_INFO: ("seq", "vote", "ring", "answer"),
+    MessageKind.VOTE_INFO_REPLY: ("seq",),
+    MessageKind.HEURISTICS_CHANGE: ("seq", "heuristics"),
+    MessageKind.HEURISTICS_CHANGE_REPLY: ("seq", "vote", "ring", "heuristics"),
+    MessageKind.ENROLL: ("seq", "cluster", "token", "request", "certificate", "stage"),
+    MessageKind.ENROLL_REPLY: ("seq", "certificate", "authority", "refusal", "clock_ms", "stage"),
 }
 """The fields of each kind, in the order in which real peers send them."""
 
-_REQUIRED: dict[Kind, tuple[str, ...]] = {
-    Kind.PREINIT: ("cluster",),
-    Kind.PREINIT_REPLY: ("seq", "tls", "certificate_required"),
-    Kind.INIT: ("node", "algorithm", "heartbeat_ms", "tie_breaker", "ring"),
-    Kind.INIT_REPLY: ("error", "messages", "options", "seq", "max_request", "max_reply", "algorithms"),
-    Kind.SERVER_ERROR: ("error",),
-    Kind.ECHO_REQUEST: ("seq",),
-    Kind.ECHO_REPLY: ("seq",),
-    Kind.NODE_LIST: ("seq", "list_type"),
-    Kind.NODE_LIST_REPLY: ("seq", "list_type", "ring", "vote"),
-    Kind.ASK_FOR_VOTE: ("seq",),
-    Kind.ASK_FOR_VOTE_REPLY: ("seq", "vote", "ring"),
-    Kind.VOTE_INFO: ("seq", "vote", "ring"),
-    Kind.VOTE_INFO_REPLY: ("seq",),
-    Kind.HEURISTICS_CHANGE: ("seq", "heuristics"),
-    Kind.HEURISTICS_CHANGE_REPLY: ("seq", "vote", "ring", "heuristics"),
-    Kind.ENROLL: ("seq", "cluster", "request"),
-    Kind.ENROLL_REPLY: ("seq",),
+_REQUIRED: dict[MessageKind, tuple[str, ...]] = {
+    MessageKind.PREINIT: ("cluster",),
+    MessageKind.PREINIT_REPLY: ("seq", "tls", "certificate_required"),
+    MessageKind.INIT: ("node", "algorithm", "heartbeat_ms", "tie_breaker", "ring"),
+    MessageKind.INIT_REPLY: ("error", "messages", "options", "seq", "max_request", "max_reply", "algorithms"),
+    MessageKind.SERVER_ERROR: ("error",),
+    MessageKind.ECHO_REQUEST: ("seq",),
+    MessageKind.ECHO_REPLY: ("seq",),
+    MessageKind.NODE_LIST: ("seq", "list_type"),
+    MessageKind.NODE_LIST_REPLY: ("seq", "list_type", "ring", "vote"),
+    MessageKind.ASK_FOR_VOTE: ("seq",),
+    MessageKind.ASK_FOR_VOTE_REPLY: ("seq", "vote", "ring"),
+    MessageKind.VOTE_INFO: ("seq", "vote", "ring"),
+    MessageKind.VOTE_INFO_REPLY: ("seq",),
+    MessageKind.HEURISTICS_CHANGE: ("seq", "heuristics"),
+    MessageKind.HEURISTICS_CHANGE_REPLY: ("seq", "vote", "ring", "heuristics"),
+    MessageKind.ENROLL: ("seq", "cluster", "request"),
+    MessageKind.ENROLL_REPLY: ("seq",),
 }
 _REQUIRED_IN_LIST: dict[ListType, tuple[str, ...]] = {
     ListType.INITIAL_CONFIG: (),

@@ -17,8 +17,8 @@ from quorum.device.grants import GrantedVote
 from quorum.device.records import ClusterRecord, RecordFile
 from quorum.device.rules import VotingRule, refuse_without_sender
 from quorum.device.status import EXPLANATIONS
-from quorum.device.types import PATIENCE, Vote
-from quorum.device.wire import ErrorCode, Kind, ListType, Message
+from quorum.device.types import SILENT_HEARTBEATS, Vote
+from quorum.device.wire import ErrorCode, ListType, Message, MessageKind
 from quorum.device.witness import Judgment, confirm, judge
 from quorum.rate_limited_log import RateLimitedLog
 from transport.core import earliest
@@ -227,7 +227,7 @@ class WitnessedVotes(VotingRule):
         self.cluster.send(
             member,
             Message(
-                Kind.NODE_LIST_REPLY,
+                MessageKind.NODE_LIST_REPLY,
                 seq=waiting.seq,
                 list_type=ListType.MEMBERSHIP,
                 ring=member.ring,
@@ -356,7 +356,7 @@ class WitnessedVotes(VotingRule):
     def _others_know_at(self, member: Member, now: float) -> float:
         """Return when the other members know that the node's vote has ended."""
         alone = self._granted.members <= {member.node}
-        return now if alone else now + member.hold - PATIENCE * member.heartbeat
+        return now if alone else now + member.hold - SILENT_HEARTBEATS * member.heartbeat
 
     # --- the answers -------------------------------------------------------------------------------------------------
 

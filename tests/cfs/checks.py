@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cfs.events import Outcome, StoreSettings
-from cfs.log.records import DataSet, EpochKind, LogRecord, RecordKind
+from cfs.log.records import EpochKind, LogRecord, RecordKind, VoterSet
 from cfs.replica import Replica
 from cfs.replication import messages as wire
 from cfs.tree.operations import Code, Operation, Result
@@ -36,7 +36,7 @@ class Checks:
         self.follower = TreeState(window=settings.outcomes)  # applies everything that became visible on any node
         self.model: TreeModel | None = None  # the same with independent code, for runs with simple operations only
         self.decided: dict[bytes, Result] = {}  # operation id -> its result in the history
-        self.data_sets: dict[int, dict[int, int]] = {}  # version -> votes, in the history
+        self.voter_sets: dict[int, dict[int, int]] = {}  # version -> votes, in the history
         self.highest_ack = 0
         self._nodes = nodes
         self._settings = settings
@@ -113,8 +113,8 @@ class Checks:
             raise Broken(f"node {node.id}: index {index} acknowledged in a narrow epoch, which no part may open here")
         if status.kind == "narrow" or (not self.strict and status.kind is None):
             return
-        have = sum(status.data_set.get(n, 0) for n in holders)
-        if 2 * have <= sum(status.data_set.values()):
+        have = sum(status.voter_set.get(n, 0) for n in holders)
+        if 2 * have <= sum(status.voter_set.values()):
             raise Broken(f"node {node.id}: index {index} acknowledged, on disk only at {holders}")
 
     def chain_on_disk(self, n: int, index: int) -> bytes | None:
@@ -162,8 +162,8 @@ class Checks:
             if record.index != self.follower.index + 1:
                 return  # this node received the state without the records, which another node has
             self.applied.setdefault(record.index, record.chain)
-            if record.kind is RecordKind.DATA_SET:
-                self._check_data_set(replica, record)
+            if record.kind is RecordKind.VOTER_SET:
+                self._check_voter_set(replica, record)
             if record.kind is not RecordKind.OPERATION:
                 self.follower.advance(record.index)
                 continue
@@ -178,24 +178,24 @@ class Checks:
             elif self.decided.setdefault(operation.id, applied.result) is not applied.result and operation.since:
                 raise Broken(f"{operation.id.hex()} applied at {self.decided[operation.id]} and at {record.index}")
 
-    def _check_data_set(self, replica: Replica, record: LogRecord) -> None:
-        """Check that a data set is the next version with one node changed, and that a new node has the state on its
+    def _check_voter_set(self, replica: Replica, record: LogRecord) -> None:
+        """Check that a voter set is the next version with one node changed, and that a new node has the state on its
         disk.
         """
-        made, first = DataSet.decode(record.body), replica.log.data_set_at(record.index - 1)
-        if not self.data_sets:
-            self.data_sets[first.version] = first.votes
-        before = self.data_sets.get(made.version - 1)
-        if before is None or self.data_sets.setdefault(made.version, made.votes) != made.votes:
-            raise Broken(f"data set {made.version} at index {record.index} follows on none that is known")
+        made, first = VoterSet.decode(record.body), replica.log.voter_set_at(record.index - 1)
+        if not self.voter_sets:
+            self.voter_sets[first.version] = first.votes
+        before = self.voter_sets.get(made.version - 1)
+        if before is None or self.voter_sets.setdefault(made.version, made.votes) != made.votes:
+            raise Broken(f"voter set {made.version} at index {record.index} follows on none that is known")
         changed = {n for n in {*before, *made.votes} if before.get(n) != made.votes.get(n)}
         if len(changed) != 1:
-            raise Broken(f"data set {made.version} differs in nodes {sorted(changed)} from the one before")
+            raise Broken(f"voter set {made.version} differs in nodes {sorted(changed)} from the one before")
         base = replica.log.position_at(record.index - 1)
         for n in changed - set(before):
             end = self._nodes[n].disk.end()
             if end is None or base is None or end.epoch < base.epoch:
-                raise Broken(f"node {n} comes into data set {made.version} without the state on its disk")
+                raise Broken(f"node {n} comes into voter set {made.version} without the state on its disk")
 
     # --- the whole history ---------------------------------------------------------------------------------------
 

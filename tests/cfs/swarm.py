@@ -94,7 +94,7 @@ class Swarm:
         New nodes have votes before they have data. Two of them could make a minority of the data holders quorate, and
         its primary would be narrow.
         """
-        sets = [cluster.log.data_sets(cluster.committed)[0] for cluster in map(self.cluster.replica, self.cluster.up)]
+        sets = [cluster.log.voter_sets(cluster.committed)[0] for cluster in map(self.cluster.replica, self.cluster.up)]
         newest = max(sets, key=lambda one: one.version)
         return 2 * sum(newest.votes.get(n, 0) for n in part) > sum(newest.votes.values())
 

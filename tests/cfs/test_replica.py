@@ -28,7 +28,7 @@ def test_first_start_creates_the_empty_tree():
     assert "missing: 3" in cluster.replica(1).status().reason
     cluster.start(3)
     assert cluster.run_until(cluster.settled, 3.0)
-    assert cluster.replica(2).status().data_set == {1: 1, 2: 1, 3: 1}
+    assert cluster.replica(2).status().voter_set == {1: 1, 2: 1, 3: 1}
 
 
 def test_interrupted_first_start_is_repeated():

@@ -10,7 +10,7 @@ from typing import Any
 from quorum.device.arbiter import Arbiter
 from quorum.device.events import Enroll, EnrollReply, ProbeDisk, SaveRecord, StartTls
 from quorum.device.types import TieBreaker, TieMode, WitnessOffer
-from quorum.device.wire import Kind, ListedNode, ListType, Message, encode
+from quorum.device.wire import ListedNode, ListType, Message, MessageKind, encode
 from tests.fuzz.draws import Draws
 from tests.fuzz.mutation import changed
 from transport.core import SilentLog
@@ -21,7 +21,7 @@ from transport.witness import RecoveryClaim, Stores, StoreStanding, WitnessAnswe
 MAX_STEPS = 80
 MAX_EVENTS = 4000
 CLIENTS = 4
-KINDS = (*Kind, *(Kind.NODE_LIST,) * 20, *(Kind.VOTE_INFO_REPLY,) * 8)
+KINDS = (*MessageKind, *(MessageKind.NODE_LIST,) * 20, *(MessageKind.VOTE_INFO_REPLY,) * 8)
 CLUSTERS = ("a", "A", "b", "")
 
 
@@ -47,7 +47,7 @@ def arbiter(data: bytes) -> None:
     core = Arbiter({"a": draw.blob(60)} if draw.flag() else {}, now, SilentLog(), draw.flag())
     for client in range(CLIENTS):
         _connect(core, client, "a", now)
-        core.receive(client, encode(_message(draw, client, habits, Kind.INIT)), now)
+        core.receive(client, encode(_message(draw, client, habits, MessageKind.INIT)), now)
     saving: list[SaveRecord | ProbeDisk] = []
     for _ in range(MAX_STEPS):
         if not draw.more:
@@ -80,7 +80,9 @@ def arbiter(data: bytes) -> None:
 
 def _connect(core: Arbiter, client: int, certified: str, now: float) -> None:
     core.on_connected(client, "10.0.0.1:5", now)
-    core.receive(client, encode(Message(Kind.PREINIT, cluster="a")) + encode(Message(Kind.STARTTLS, seq=1)), now)
+    core.receive(
+        client, encode(Message(MessageKind.PREINIT, cluster="a")) + encode(Message(MessageKind.STARTTLS, seq=1)), now
+    )
     core.on_secured(client, certified, now)
 
 
@@ -104,7 +106,7 @@ def _stores(draw: Draws, ring: RingId, nodes: tuple[int, ...]) -> Stores:
     return Stores(ring, RingId(1, 1, draw.byte() < 16), 1, draw.of((4, 4, 2, 3, 0)), standings)
 
 
-def _message(draw: Draws, client: int, habits: Habits, kind: Kind) -> Message:
+def _message(draw: Draws, client: int, habits: Habits, kind: MessageKind) -> Message:
     """Return a valid message. Its values mostly match those of the other nodes."""
     own, ring = client + 1, habits.ring(draw)
     nodes = tuple(node for node in range(1, CLIENTS + 1) if node == own or draw.flag())

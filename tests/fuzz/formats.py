@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind
+from cfs.log.records import START, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, VoterSet
 from cfs.replication import messages as wire
 from cfs.tree.operations import Kind, Operation
 from clusterd.config.parser import ConfigError
@@ -109,7 +109,7 @@ def _decoders() -> list[tuple[Callable[[bytes], object], list[bytes]]]:
         (_store, [wire.encode(RING, m) for m in (wire.Report(), wire.Propose(b"x"), wire.Lost())]),
         (_check_round_trip(Operation.decode), [operation.encode()]),
         (_check_round_trip(LogRecord.decode), [record.encode()]),
-        (DataSet.decode, [DataSet(1, {1: 1, 2: 1}).encode()]),
+        (VoterSet.decode, [VoterSet(1, {1: 1, 2: 1}).encode()]),
         (_frames, [frames.pack({"id": 1, "op": "status", "args": {}}), frames.pack({"part": b"x", "more": True})]),
         (messages.decode_sender_key, [messages.encode_sender_key(1, 2, bytes(32))]),
         (messages.decode_cluster_key, messages.encode_cluster_key(2, True, bytes(64))),
@@ -143,13 +143,13 @@ def _log_formats() -> list[tuple[Callable[[bytes], object], list[bytes]]]:
         EpochRecord(RING, NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1, 2, 3)),
         EpochRecord(RingId(9, 2, 7), RING, 40, 2, EpochKind.FORCED, 1, (2,)),
     )
-    held = DataSet(2, {1: 1, 2: 0, 3: 7})
+    held = VoterSet(2, {1: 1, 2: 0, 3: 7})
     first = LogRecord.after(START, RING, RecordKind.EPOCH, epochs[0].encode())
-    change = LogRecord.after(first.position, RING, RecordKind.DATA_SET, held.encode())
+    change = LogRecord.after(first.position, RING, RecordKind.VOTER_SET, held.encode())
     write = LogRecord.after(change.position, RING, RecordKind.OPERATION, b"any")
     return [
         (_check_round_trip(EpochRecord.decode), [epoch.encode() for epoch in epochs]),
-        (_check_round_trip(DataSet.decode), [held.encode(), DataSet().encode()]),
+        (_check_round_trip(VoterSet.decode), [held.encode(), VoterSet().encode()]),
         (_check_round_trip(Lineage.decode), [Lineage(epochs, held).encode(), Lineage().encode()]),
         (_check_round_trip(LogRecord.decode), [first.encode(), change.encode(), write.encode()]),
         (_position, [write.position.encode()]),
@@ -157,7 +157,7 @@ def _log_formats() -> list[tuple[Callable[[bytes], object], list[bytes]]]:
 
 
 def records(data: bytes) -> None:
-    """Decode bytes as a log record, an epoch, a data set, a lineage or a position."""
+    """Decode bytes as a log record, an epoch, a voter set, a lineage or a position."""
     draw = Draws(data)
     decode, recorded = draw.of(_log_formats())
     try:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from cfs.io import generations
 from cfs.io.discarded import FOLDER, DiscardedItem, list_discarded, write_description
-from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage
+from cfs.log.records import EpochKind, EpochRecord, Lineage, VoterSet
 from clusterd.records import key_files, prepared, removed_nodes
 from quorum.events import SavedState
 from quorum.io import statefile
@@ -142,7 +142,7 @@ def _marker_file(folder: Path, raw: bytes) -> None:
 
 @cache
 def _lineage() -> bytes:
-    return Lineage((EpochRecord(RING, NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1, 2)),), DataSet(1, {1: 1})).encode()
+    return Lineage((EpochRecord(RING, NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1, 2)),), VoterSet(1, {1: 1})).encode()
 
 
 def _origin_file(folder: Path, raw: bytes) -> None:

@@ -34,7 +34,7 @@ MUTANTS: list[Mutant] = [
         "learners-count",
         PRIMARY,
         "    while voters:\n",
-        "    voters = sorted(voters + [(claims[node], 1, node) for node in claims if node not in data_set.votes])\n"
+        "    voters = sorted(voters + [(claims[node], 1, node) for node in claims if node not in voter_set.votes])\n"
         "    while voters:\n",
         "S1",
         "A write counts as durable on a node that is not a data node yet.",
@@ -61,7 +61,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "claims-before-it-is-whole",
         READINESS,
-        "        if not self._catchup.whole or not primary.opened or self._store.durability.is_unavailable(now):\n",
+        "        if not self._catchup.caught_up or not primary.opened or self._store.durability.is_unavailable(now):\n",
         "        if not primary.opened or self._store.durability.is_unavailable(now):\n",
         "S1",
         "A member that is catching up claims records of its own, different log.",
@@ -269,8 +269,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "device-counts-for-durability",
         PRIMARY,
-        "        if 2 * held > whole:  # like `is_required_set`, but faster: runs after every message\n",
-        "        if 2 * (held + 1) > whole + 1:  # and one vote of the device\n",
+        "        if 2 * held > total:  # like `is_required_set`, but faster: runs after every message\n",
+        "        if 2 * (held + 1) > total + 1:  # and one vote of the device\n",
         "S1",
         "The vote of the quorum device counts as if it held data.",
         where=lambda plan: plan.settings.quorum.device,

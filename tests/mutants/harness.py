@@ -33,7 +33,7 @@ STORE_PROMISES = {
     "claims index": "S1",
     "says READY": "S1",
     "in a narrow epoch": "Q5",
-    "data set": "S1",
+    "voter set": "S1",
     "barrier at": "S2",
     "reads went back": "S2",
     "out of order": "S2",

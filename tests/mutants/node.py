@@ -272,8 +272,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "lease-outlives-its-session",
         "clusterd/node/leases.py",
-        "if place.node == self._me and place.session not in here]",
-        'if place.session == b""]',
+        "if queued.node == self._me and queued.session not in here]",
+        'if queued.session == b""]',
         "K3",
         "A process's leases and requests stay after it has ended.",
         where=with_locks,

@@ -233,8 +233,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "vote-counted-too-long",
         "quorum/device/heartbeat.py",
-        "        return self.answered + CLOCKS * PATIENCE * self.interval\n",
-        "        return self.answered + 2 * PATIENCE * self.interval\n",
+        "        return self.answered + CLOCKS * SILENT_HEARTBEATS * self.interval\n",
+        "        return self.answered + 2 * SILENT_HEARTBEATS * self.interval\n",
         "Q1",
         "W6: a node counts the arbiter's vote after the arbiter may have voted for others.",
         harness="test:quorum/device/test_client.py",

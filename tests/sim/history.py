@@ -255,7 +255,7 @@ class History:
     power_losses: times when all nodes lost power.
     disk_losses:  times when a node's disk was lost, damaged or replaced by an older copy.
     old_copies:   times when a node's disk was replaced by an older copy.
-    data_sets:    version -> sets of data nodes with their votes; branches may have one each.
+    voter_sets:    version -> sets of data nodes with their votes; branches may have one each.
     pauses:       node, start and end of each pause of a process.
     recoveries:   times at which an operator made a node's tree authoritative after the faults.
     opened_late:  times after the faults at which an operator made a node's tree authoritative, or a store opened that
@@ -276,7 +276,7 @@ class History:
     epochs: dict[RingId, EpochRecord] = field(default_factory=dict)
     final: list[FinalStore] = field(default_factory=list)
     records: dict[tuple[RingId, int], bytes | None] = field(default_factory=dict)
-    data_sets: dict[int, set[tuple[tuple[NodeId, int], ...]]] = field(default_factory=dict)
+    voter_sets: dict[int, set[tuple[tuple[NodeId, int], ...]]] = field(default_factory=dict)
     logged: frozenset[bytes] = frozenset()  # ids of all operations that were in any log
     votes_needed: int = 1
     in_memory: bool = False

@@ -9,7 +9,6 @@ from clusterd.node.node import Node
 from tests.sim import actions, effects
 from tests.sim.checkers import (
     administration,
-    dataset,
     departures,
     ended,
     evs,
@@ -23,6 +22,7 @@ from tests.sim.checkers import (
     stable_rings,
     store,
     verdict_order,
+    voter_set,
     watches,
 )
 from tests.sim.checkers.changes import DONE
@@ -59,8 +59,8 @@ class Judge:
         for node, host in cluster.hosts.items():
             host.finish()
             logged |= host.storage.ever_logged
-            for version, votes in host.storage.data_sets:
-                history.data_sets.setdefault(version, set()).add(votes)
+            for version, votes in host.storage.voter_sets:
+                history.voter_sets.setdefault(version, set()).add(votes)
             for ring, record in sorted(host.storage.epochs.items()):
                 history.epochs.setdefault(ring, record)
             for place, body in host.storage.records.items():
@@ -100,7 +100,7 @@ class Judge:
             self._check_quiet_periods()
         self._check_verdicts()
         judged.update(store.check(history))
-        judged["data set"] = dataset.check(history)
+        judged["voter set"] = voter_set.check(history)
         judged["watch"] = self._watched = watches.check(history)
         judged["once"] = exactly_once.check(history)
         if cluster.plan.mounts:

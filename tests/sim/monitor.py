@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorum.device.types import PATIENCE
+from quorum.device.types import SILENT_HEARTBEATS
 from tests.sim.checkers import attack, ended, leases, quiet_periods, verdicts
 from tests.sim.checkers.leases import ReportedVerdict
 from tests.sim.clock import Clock
@@ -102,14 +102,14 @@ class Monitor:
         running = self._hosts[node].node
         client = running.device.client if running is not None else None
         if client is not None:
-            lease = max(lease, PATIENCE * client.status().heartbeat)
+            lease = max(lease, SILENT_HEARTBEATS * client.status().heartbeat)
         self.leases.check_resumed(self._clock.now, node, slept, lease * quiet_periods.CLOCKS, q.device)
 
     def on_acked(self, node: NodeId, call: Call) -> None:
         """Record the disks that hold an operation at the moment of its acknowledgement."""
         now, hosts = self._clock.now, self._hosts
         holders = tuple(n for n, host in hosts.items() if host.storage.holds(call.id))
-        votes = hosts[node].storage.data_set_of(call.id) or self._plan.votes
+        votes = hosts[node].storage.voter_set_of(call.id) or self._plan.votes
         failing = tuple(n for n, host in hosts.items() if host.storage.known_bad)
         lately = {n for at, n in self._history.disk_losses if call.invoked <= at <= now}
         lost = tuple(n for n in sorted(lately - {*holders}) if call.id in hosts[n].storage.ever_logged)

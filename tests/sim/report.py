@@ -36,7 +36,7 @@ PROMISES = (
     "S4",
     "S5",
     "S6",
-    "data set",
+    "voter set",
     "once",
     "watch",
     "mounts",

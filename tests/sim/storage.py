@@ -21,7 +21,7 @@ from cfs.log.disk_requests import (
     TruncateTail,
 )
 from cfs.log.durability import STALL_TIMEOUT
-from cfs.log.records import DataSet, EpochKind, EpochRecord, LogRecord, RecordKind
+from cfs.log.records import EpochKind, EpochRecord, LogRecord, RecordKind, VoterSet
 from clusterd.records.prepared import NAME as PROMISES
 from clusterd.records.trial_record import NAME as TRIAL
 from tests.sim.clock import Clock
@@ -74,7 +74,7 @@ class Storage:
         # The operations on this disk, with epoch and index of their records. None: only in the tree's outcomes.
         self._place: dict[bytes, tuple[RingId, int] | None] = {}
         self.end = 0  # the log index up to which everything is on this disk
-        self._data_sets: list[tuple[int, DataSet]] = []  # with the log index from which each applies
+        self._voter_sets: list[tuple[int, VoterSet]] = []  # with the log index from which each applies
         self.store = SimDisk(random)
         self.files: dict[str, bytes] = {}
         self.slow = 1.0
@@ -83,7 +83,7 @@ class Storage:
         self.records: dict[
             tuple[RingId, int], bytes | None
         ] = {}  # everything that was ever on this disk; None: not an operation
-        self.data_sets: set[tuple[int, tuple[tuple[NodeId, int], ...]]] = set()  # ever on this disk, by version
+        self.voter_sets: set[tuple[int, tuple[tuple[NodeId, int], ...]]] = set()  # ever on this disk, by version
         self.transfers = 0
         self.found: Counter[StoreHealth] = Counter()  # health found by each process at its start
 
@@ -161,9 +161,9 @@ class Storage:
         elif isinstance(request, ReplaceStore):
             self.transfers += bool(request.image.index)
             self._place = dict.fromkeys(request.image.outcomes)
-            first = request.lineage.data_set
-            self._data_sets = [(request.position.index, first)]
-            self.data_sets.add((first.version, tuple(sorted(first.votes.items()))))
+            first = request.lineage.voter_set
+            self._voter_sets = [(request.position.index, first)]
+            self.voter_sets.add((first.version, tuple(sorted(first.votes.items()))))
             self.end = request.position.index
             self._record_records(request.records)
             self.epochs.update((epoch.ring_id, epoch) for epoch in request.lineage.epochs)
@@ -178,25 +178,25 @@ class Storage:
             if ident is not None:
                 self._place[ident] = (record.epoch, record.index)
                 self.ever_logged.add(ident)
-            elif record.kind is RecordKind.DATA_SET:
-                data_set = DataSet.decode(record.body)
-                self._data_sets.append((record.index, data_set))
-                self.data_sets.add((data_set.version, tuple(sorted(data_set.votes.items()))))
+            elif record.kind is RecordKind.VOTER_SET:
+                voter_set = VoterSet.decode(record.body)
+                self._voter_sets.append((record.index, voter_set))
+                self.voter_sets.add((voter_set.version, tuple(sorted(voter_set.votes.items()))))
             elif record.kind is RecordKind.EPOCH:
                 epoch = EpochRecord.decode(record.body)
                 self.epochs[epoch.ring_id] = epoch
-                self._revert_data_set(epoch)
+                self._revert_voter_set(epoch)
 
-    def _revert_data_set(self, epoch: EpochRecord) -> None:
+    def _revert_voter_set(self, epoch: EpochRecord) -> None:
         """Return to the previous set of data nodes, because a narrow epoch cannot complete a change of this set."""
-        before = [data_set for _, data_set in self._data_sets if data_set.version <= epoch.data_set]
-        if epoch.kind is EpochKind.NARROW and before and before[-1] != self._data_sets[-1][1]:
-            self._data_sets.append((epoch.first_index, before[-1]))
+        before = [voter_set for _, voter_set in self._voter_sets if voter_set.version <= epoch.voter_set]
+        if epoch.kind is EpochKind.NARROW and before and before[-1] != self._voter_sets[-1][1]:
+            self._voter_sets.append((epoch.first_index, before[-1]))
 
     def _read_store(self) -> None:
         image = self.store.peek()
         self._place = dict.fromkeys(image.state.outcomes)
-        self._data_sets = [(image.position.index, image.lineage.data_set)]
+        self._voter_sets = [(image.position.index, image.lineage.voter_set)]
         self._record_records(image.retained)
         self._record_records(image.tail)
         self.end = image.tail[-1].index if image.tail else image.position.index
@@ -204,13 +204,13 @@ class Storage:
     def holds(self, operation: bytes) -> bool:
         return operation in self._place
 
-    def data_set_of(self, operation: bytes) -> dict[NodeId, int] | None:
+    def voter_set_of(self, operation: bytes) -> dict[NodeId, int] | None:
         """Return the votes of the data nodes when the operation was logged, or None if only the tree has the
         operation."""
         place = self._place.get(operation)
         if place is None:
             return None
-        return next((dict(one.votes) for index, one in reversed(self._data_sets) if index <= place[1]), None)
+        return next((dict(one.votes) for index, one in reversed(self._voter_sets) if index <= place[1]), None)
 
     @property
     def failing(self) -> bool:

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from cfs.log.disk_requests import AppendLog, ReplaceStore, StoreHealth, TruncateTail
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind
+from cfs.log.records import START, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, VoterSet
 from cfs.tree.entries import StateImage
 from cfs.tree.operations import Kind, Operation
 from tests.sim.clock import Clock
@@ -163,10 +163,10 @@ def test_a_restored_machine_has_its_old_disk_and_marker() -> None:
 def test_a_narrow_epoch_reverts_a_change_of_the_data_nodes() -> None:
     """A narrow epoch reverts a change of the data nodes and continues with the previous set (cfs/log/log.py)."""
     bench = Bench()
-    three, two = DataSet(1, {1: 1, 2: 1, 3: 1}), DataSet(2, {1: 1, 2: 1})
+    three, two = VoterSet(1, {1: 1, 2: 1, 3: 1}), VoterSet(2, {1: 1, 2: 1})
     bench.disk.request(ReplaceStore(2, StateImage(), START, Lineage((), three)))
     bench.wait()
-    change = LogRecord.after(bench.end, EPOCH, RecordKind.DATA_SET, two.encode())
+    change = LogRecord.after(bench.end, EPOCH, RecordKind.VOTER_SET, two.encode())
     ring = RingId(8, 1, 7)
     epoch = EpochRecord(ring, EPOCH, change.index + 1, 1, EpochKind.NARROW, 0, (1, 3))
     opening = LogRecord.after(change.position, ring, RecordKind.EPOCH, epoch.encode())
@@ -174,4 +174,4 @@ def test_a_narrow_epoch_reverts_a_change_of_the_data_nodes() -> None:
     bench.disk.request(AppendLog(3, (change, opening)))
     bench.disk.request(AppendLog(4, bench.records(1)))
     bench.wait()
-    assert bench.disk.data_set_of(ident(2)) == three.votes
+    assert bench.disk.voter_set_of(ident(2)) == three.votes

@@ -62,7 +62,7 @@ def open_socket(address: Address, buffer_bytes: int = BUFFER_BYTES) -> socket.so
     A link-local IPv6 address includes its scope: fe80::1%eth0.
     """
     try:
-        family, kind, protocol, _, where = socket.getaddrinfo(
+        family, kind, protocol, _, socket_address = socket.getaddrinfo(
             address[0], address[1], type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST | socket.AI_PASSIVE
         )[0]
     except socket.gaierror:
@@ -83,7 +83,7 @@ def open_socket(address: Address, buffer_bytes: int = BUFFER_BYTES) -> socket.so
             _set_option(sock, socket.IPPROTO_IP, _IP_RECVERR, 1)
             _set_option(sock, socket.IPPROTO_IP, socket.IP_TOS, _CS6)
         _set_option(sock, socket.SOL_SOCKET, socket.SO_PRIORITY, 6)
-        sock.bind(where)
+        sock.bind(socket_address)
     except OSError:
         sock.close()
         raise

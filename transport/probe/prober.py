@@ -168,7 +168,7 @@ class Prober:
             return []
         size, length = test.payload, test.length
         if test.back:  # the other host sends its answers as a train
-            out = [[self._make_request(SIZE, size, size, place, length)] for place in range(1, length + 1)]
+            out = [[self._make_request(SIZE, size, size, position, length)] for position in range(1, length + 1)]
         else:
             out = [[self._make_request(SIZE, size, SMALL) for _ in range(length)]]
         test.start_round(single=self._numbers)
@@ -222,13 +222,13 @@ class Prober:
     def _make_size_search(self, high: int) -> SizeSearch:
         return SizeSearch(SMALL, min(high, LARGEST), self._is_lossy)
 
-    def _make_request(self, kind: int, length: int, wanted: int, place: int = 0, train: int = 0) -> bytes:
+    def _make_request(self, kind: int, length: int, wanted: int, position: int = 0, train: int = 0) -> bytes:
         """Return a request of `length` bytes for an answer of `wanted` bytes.
 
         place, train: the answer's place in a train of this length; 0 if the answer is sent on its own.
         """
         number, self._numbers = self._numbers, self._numbers + 1
-        request = Probe(kind, wanted, self.secret.check_id, self.run, number, place, train)
+        request = Probe(kind, wanted, self.secret.check_id, self.run, number, position, train)
         return self.secret.sign(request.encode(length))
 
 

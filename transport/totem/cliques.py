@@ -64,9 +64,9 @@ def _find_best_clique(nodes: list[NodeId], edges: Edges, weights: Mapping[NodeId
     order = sorted(range(len(classes)), key=lambda i: (-rank[i], classes[i][0]))
     classes = [classes[i] for i in order]
     rank = [rank[i] for i in order]
-    where = {group[0]: i for i, group in enumerate(classes)}
+    index_of = {group[0]: i for i, group in enumerate(classes)}
     near = [
-        sum(1 << j for first, j in where.items() if j != i and first in closed[group[0]])
+        sum(1 << j for first, j in index_of.items() if j != i and first in closed[group[0]])
         for i, group in enumerate(classes)
     ]
     return _CliqueSearch(classes, rank, near).run()

@@ -146,7 +146,7 @@ class Gather:
         to_all = now >= self._all_at or not gap
         if to_all:
             self._pace.on_sent(now)
-            self._all_at = now + self._patience() / 2 if gap else inf
+            self._all_at = now + self._consensus_timeout() / 2 if gap else inf
         repeat_at = now + (self._interval + REPEAT_GAP * gap) * (0.9 + 0.2 * ctx.random_fraction())
         self.join_at = min(repeat_at, self._all_at)
         self._interval = min(1.5 * self._interval, 4 * ctx.config.join)
@@ -169,7 +169,7 @@ class Gather:
         incarnation, stamp = self.used_stamps.get(node, (-1, -1))
         if offer.incarnation == incarnation and offer.stamp <= stamp:
             return True
-        return now - offer.at > max(self._patience(), 10 * self._ctx.config.join)
+        return now - offer.at > max(self._consensus_timeout(), 10 * self._ctx.config.join)
 
     def not_agreed(self, now: float) -> list[NodeId]:
         """Return the members of this node's clique that have not agreed yet."""
@@ -177,9 +177,9 @@ class Gather:
 
     def deadline(self) -> float:
         """Return the time at which this node stops waiting for members that have not agreed."""
-        patience = self._patience()
-        return min(self.changed_at + patience, max(self.started + 3 * patience, self.changed_at + patience / 4))
+        timeout = self._consensus_timeout()
+        return min(self.changed_at + timeout, max(self.started + 3 * timeout, self.changed_at + timeout / 4))
 
-    def _patience(self) -> float:
+    def _consensus_timeout(self) -> float:
         """Return the consensus timeout, plus the time for which the pace may delay a row and then an offer."""
         return self._ctx.config.consensus + 2 * join_gap(self._ctx)

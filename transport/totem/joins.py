@@ -100,7 +100,7 @@ class Join:
             return sum(1 << index[node] for node in nodes if node in index).to_bytes(width, "big")
 
         rings = sorted({v.ring for v in self.views.values()} | {v.primary for v in self.views.values()})
-        where = {ring: i for i, ring in enumerate(rings)}
+        index_of = {ring: i for i, ring in enumerate(rings)}
         out = Writer().u8(JOIN).u8(GATHERING if self.gathering else 0).u16(self.sender).u64(self.max_seq)
         out.u8(len(ids)).u8(len(rings))
         for node in ids:
@@ -115,7 +115,7 @@ class Join:
                 continue
             out.u8(_KNOWN | (_LEFT if view.left else 0)).u32(view.incarnation).u32(view.birth).u32(view.stamp)
             out.u16(max(0, min(int((now - view.received_at) / _AGE_UNIT), _AGE_MAX))).u16(min(view.votes, VOTES_MAX))
-            out.u8(where[view.ring]).u8(where[view.primary]).raw(bits(view.row))
+            out.u8(index_of[view.ring]).u8(index_of[view.primary]).raw(bits(view.row))
         return out.done()
 
     @classmethod

@@ -443,8 +443,12 @@ class Ring:
             frame = pack_mcast(self.wire_id, seq, self.me, item[0], *item[1])
             window.add(seq, frame)
             fresh.append(frame)
-            if item[0] & CONTINUES and isinstance(source, Backlog) and (whole := source.take_completed()) is not None:
-                self.submitted[seq] = whole
+            if (
+                item[0] & CONTINUES
+                and isinstance(source, Backlog)
+                and (completed := source.take_completed()) is not None
+            ):
+                self.submitted[seq] = completed
             if frame[1] & SAFE:
                 self.safe_seq = seq
             limit -= len(frame)

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from cfs.io import generations
 from cfs.log.disk_requests import ReplaceStore
-from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage, LogPosition
+from cfs.log.records import EpochKind, EpochRecord, Lineage, LogPosition, VoterSet
 from cfs.tree.entries import StateImage
 from clusterd.admin import addresses, create
 from clusterd.admin.backup import host_settings, restored_tree
@@ -238,7 +238,7 @@ def write_store(place: NodePaths, image: StateImage, me: NodeId) -> None:
     """
     ring = RingId(1, me, int.from_bytes(os.urandom(4), "big"))
     epoch = EpochRecord(
-        ring_id=ring, parent=NO_RING, first_index=0, data_set=1, kind=EpochKind.MAJORITY, era=0, holders=(me,)
+        ring_id=ring, parent=NO_RING, first_index=0, voter_set=1, kind=EpochKind.MAJORITY, era=0, holders=(me,)
     )
     position = LogPosition(image.index, ring, os.urandom(32))
     root = place.state / "store"
@@ -247,7 +247,7 @@ def write_store(place: NodePaths, image: StateImage, me: NodeId) -> None:
         receipt=0,
         image=image,
         position=position,
-        lineage=Lineage((epoch,), DataSet(1, {me: 1})),
+        lineage=Lineage((epoch,), VoterSet(1, {me: 1})),
         records=(),
         commit_index=image.index,
         quarantine=False,

@@ -15,7 +15,7 @@ from clusterd.health.may_fail import describe_obstacle, describe_tolerance
 from clusterd.health.verdict import cluster_state
 from clusterd.text import join_names, number_word
 from quorum.options import QuorumOptions
-from quorum.what_if import Kind, Outcome, QuorumForecast
+from quorum.what_if import Outcome, QuorumForecast, VoterKind
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -214,7 +214,7 @@ class QuorumReport:
             pairs = [list(pair) for pair in combinations(voters, 2) if set(members) - set(pair)]
             lost = [[voter] for voter in voters if set(members) - {voter}] + pairs
             return [(" and ".join(map(self._name, one)), one) for one in lost]
-        kinds: dict[Kind, list[int]] = {}
+        kinds: dict[VoterKind, list[int]] = {}
         for node in members:
             kinds.setdefault(self.outlook.kind(node), []).append(node)
         order = sorted(kinds, reverse=True)
@@ -228,7 +228,7 @@ class QuorumReport:
             rows.insert(0, (self._name(ARBITER), [ARBITER]))
         return rows[:_MAX_ROWS]
 
-    def _describe(self, kinds: dict[Kind, list[int]], one: Kind, other: Kind | None = None) -> str:
+    def _describe(self, kinds: dict[VoterKind, list[int]], one: VoterKind, other: VoterKind | None = None) -> str:
         """Describe one or two members by their kinds, such as `any node`, `n1 and another` or `two with 3 votes`."""
         if len(kinds) == 1:
             return "any node" if other is None else "any two"

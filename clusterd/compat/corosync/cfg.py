@@ -57,7 +57,7 @@ class Cfg:
     def stop(self, node: NodeId, reason: str) -> CsError:
         """Have a member leave the cluster cleanly and end its daemon."""
         try:
-            self.programs.backend.admin.stop_node(node, reason)
+            self.programs.handlers.admin.stop_node(node, reason)
         except ClusterError as error:
             self.programs.log.warning(f"compat: cannot stop node {node} for {reason}: {error}")
             return error_of(error)
@@ -161,7 +161,7 @@ class CfgSession(CorosyncSession):
             programs.log.error(f"config: reload for {self.client.name} failed: {text}")
             return response(14, CsError.INVALID_PARAM)
         try:
-            await programs.backend.admin.reload()
+            await programs.handlers.admin.reload()
         except ClusterError as error:
             for line in (error.problems if isinstance(error, ConfigRefused) else ()) or (str(error),):
                 programs.log.error(f"config: reload for {self.client.name} failed: {line}")

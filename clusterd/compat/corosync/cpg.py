@@ -42,8 +42,8 @@ class Cpg:
 
     def __init__(self, services: CompatServices) -> None:
         self.node = services.node
-        self.processes = services.backend.processes
-        self.senders = services.backend.group_senders
+        self.processes = services.handlers.processes
+        self.senders = services.handlers.group_senders
         self.fencing = services.fencing
         self.check_access: Callable[[Credentials], int] = services.check_access
         self.may_join = services.may_join

@@ -99,7 +99,7 @@ class ExternalDevice:
             )
 
         try:
-            self._programs.backend.call_core(self._node.on_device_input, report)
+            self._programs.handlers.call_core(self._node.on_device_input, report)
         except QueueFull:
             return CsError.TRY_AGAIN
         except Refused as error:

@@ -34,7 +34,7 @@ class VerdictService:
 
     def is_quorate(self) -> bool:
         """Return the current verdict, even if this process was paused and has not reported it yet."""
-        self.programs.backend.views.quorum()  # the node first handles what was due during a pause
+        self.programs.handlers.views.quorum()  # the node first handles what was due during a pause
         return self.verdict.by_votes and self.programs.node.votequorum.status().verdict.by_votes
 
     def on_event(self, event: NodeEvent) -> None:

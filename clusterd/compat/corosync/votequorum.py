@@ -91,7 +91,7 @@ class Votequorum(VerdictService):
 
     async def set_expected(self, votes: int) -> None:
         """Do the same as `clusterctl expected`. Raises ClusterError."""
-        await self.programs.backend.admin.set_expected(votes)
+        await self.programs.handlers.admin.set_expected(votes)
 
     async def set_votes(self, node: NodeId, votes: int) -> None:
         """Do the same as `clusterctl set-votes`: change the configuration of all nodes. Raises ClusterError."""

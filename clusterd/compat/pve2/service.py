@@ -58,7 +58,7 @@ class Pve2:
     def __init__(self, programs: CompatServices) -> None:
         self.node = programs.node
         self._authority = programs.authority
-        self.values = programs.backend.local
+        self.values = programs.handlers.local
         specials = self.values.specials
         self.guests = GuestProperties(lambda: self.node.replica.state, lambda: specials.guests_version)
         try:

@@ -49,15 +49,15 @@ class NodeCluster:
     keyring: the cluster keys, as in the authkey file.
     """
 
-    def __init__(self, node: Node, backend: NodeHandlers, measuring: MemberMeasurement, keyring: Keyring) -> None:
+    def __init__(self, node: Node, handlers: NodeHandlers, measuring: MemberMeasurement, keyring: Keyring) -> None:
         self._node = node
-        self._backend = backend
+        self._handlers = handlers
         self._measuring = measuring
         self._keyring = keyring
 
     @property
     def version(self) -> str:
-        return self._backend.version
+        return self._handlers.version
 
     @property
     def config(self) -> ClusterConfig:
@@ -74,14 +74,14 @@ class NodeCluster:
 
     @property
     def missing(self) -> str:
-        quorum = self._backend.views.quorum()
+        quorum = self._handlers.views.quorum()
         return "" if quorum["quorate"] else quorum["reason"]
 
     @property
     def first(self) -> bool:
         """True on the lowest-numbered configured member of a quorate partition."""
         listed = self.online & self.config.transport.nodes.keys()
-        return self._backend.views.quorum()["quorate"] and min(listed, default=0) == self._node.me
+        return self._handlers.views.quorum()["quorate"] and min(listed, default=0) == self._node.me
 
     @property
     def state(self) -> TreeState:
@@ -110,13 +110,13 @@ class NodeCluster:
         return self._node.active_config.find_objections(ChangeKind.CONFIG, text, False) or []
 
     def write_log(self, text: str) -> None:
-        self._backend.local.log_as_daemon(text)
+        self._handlers.local.log_as_daemon(text)
 
     async def change(self, conditions: dict[str, int], parts: list[Part]) -> None:
         index = max(1, self._node.replica.state.index)
-        await self._backend.files.transaction(list(conditions.items()), parts, f"{os.urandom(16).hex()}-{index:x}")
+        await self._handlers.files.transaction(list(conditions.items()), parts, f"{os.urandom(16).hex()}-{index:x}")
 
     async def configure(self, text: bytes) -> None:
         """Wait until any unconfirmed change has been confirmed or rolled back, then change the configuration."""
-        await self._backend.admin.config_confirmed()
-        await self._backend.admin.activate(text)
+        await self._handlers.admin.config_confirmed()
+        await self._handlers.admin.activate(text)

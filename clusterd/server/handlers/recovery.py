@@ -261,7 +261,7 @@ class ManualRecovery:
             text = "the tree of this node has been chosen but does not accept writes yet"
             raise OutcomeUnknown(f"{text}: run `clusterctl status`")
         done.append({"what": "store", "text": f"the tree of this node is authoritative (era {replica.log.era})"})
-        await self._until(lambda: set(self._members) <= replica.status().data_set.keys(), _OPENS)
+        await self._until(lambda: set(self._members) <= replica.status().voter_set.keys(), _OPENS)
 
     async def _inform_arbiter(self) -> RecoveryClaim | None:
         """Have the arbiter record the recovery first. Otherwise, it could vote for nodes without these writes.

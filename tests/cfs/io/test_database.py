@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from cfs.io.database import Database, DatabaseDamaged
-from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage, LogPosition
+from cfs.log.records import EpochKind, EpochRecord, Lineage, LogPosition, VoterSet
 from cfs.tree.operations import Flag, Kind
 from cfs.tree.state import TreeState
 from tests.cfs.building import EPOCH, mkdir, mv, op, put, rm, run, tree
 from transport.ids import NO_RING
 
-LINEAGE = Lineage((EpochRecord(EPOCH, NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1, 2)),), DataSet(1, {1: 1, 2: 1}))
+LINEAGE = Lineage((EpochRecord(EPOCH, NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1, 2)),), VoterSet(1, {1: 1, 2: 1}))
 
 
 def position_of(state: TreeState) -> LogPosition:

@@ -19,7 +19,7 @@ import pytest
 from cfs.io.database import Database, DatabaseDamaged
 from cfs.io.store import Store
 from cfs.log.disk_requests import AppendLog, ReplaceStore, StoreHealth
-from cfs.log.records import DataSet, Lineage, LogPosition
+from cfs.log.records import Lineage, LogPosition, VoterSet
 from cfs.tree.operations import Kind
 from cfs.tree.state import TreeState
 from tests.cfs.building import EPOCH, mkdir, op, put, records, rm, run, whole
@@ -28,7 +28,7 @@ from tests.cfs.disks import RealDisk
 from tests.cfs.pages import HEADER, Pages
 
 RECEIPTS = count(1)
-LINEAGE = Lineage((), DataSet(1, {1: 1}))
+LINEAGE = Lineage((), VoterSet(1, {1: 1}))
 KINDS = (
     "schema root",
     "table interior",

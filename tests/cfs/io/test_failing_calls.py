@@ -34,7 +34,7 @@ from cfs.log.disk_requests import (
     StoreImage,
     TruncateTail,
 )
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind
+from cfs.log.records import START, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, VoterSet
 from cfs.tree.entries import StateImage
 from cfs.tree.operations import Operation
 from cfs.tree.state import TreeState
@@ -43,7 +43,7 @@ from tests.cfs.calls import Calls, watching
 from tests.harness.tiers import first_are_fast
 from transport.ids import NO_RING, RingId
 
-LINEAGE = Lineage((), DataSet(1, {1: 1}))
+LINEAGE = Lineage((), VoterSet(1, {1: 1}))
 AGAIN = RingId(9, 1, 77)
 
 

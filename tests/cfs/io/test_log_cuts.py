@@ -23,7 +23,7 @@ from cfs.io import logfile
 from cfs.io.logfile import HEAD_BYTES
 from cfs.io.store import Store
 from cfs.log.disk_requests import AppendLog, MarkCommit, ReplaceStore, StoreHealth, StoreImage
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, LogRecord, RecordKind
+from cfs.log.records import START, EpochKind, EpochRecord, Lineage, LogRecord, RecordKind, VoterSet
 from cfs.tree.entries import StateImage
 from tests.cfs.building import EPOCH, put, records
 from tests.cfs.disks import RealDisk
@@ -31,7 +31,7 @@ from tests.harness.tiers import first_are_fast
 from transport.ids import NO_RING
 
 RECEIPTS = count(1)
-LINEAGE = Lineage((), DataSet(1, {1: 1}))
+LINEAGE = Lineage((), VoterSet(1, {1: 1}))
 SECTOR = 512
 
 

@@ -28,7 +28,7 @@ from cfs.log.disk_requests import (
     StoreImage,
     TruncateTail,
 )
-from cfs.log.records import START, DataSet, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind
+from cfs.log.records import START, EpochKind, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, VoterSet
 from cfs.tree.entries import StateImage
 from cfs.tree.operations import Kind, Operation
 from cfs.tree.state import TreeState
@@ -39,7 +39,7 @@ from transport.ids import NO_RING, RingId
 
 Disk = RealDisk | MemoryDisk
 RECEIPTS = count(1)
-LINEAGE = Lineage((), DataSet(1, {1: 1}))
+LINEAGE = Lineage((), VoterSet(1, {1: 1}))
 
 
 @pytest.fixture(params=["real", "simulated"])
@@ -363,7 +363,7 @@ def test_damaged_database_is_rebuilt_from_a_complete_log(real: RealDisk) -> None
 
 
 def test_damaged_database_without_origin_is_not_rebuilt(real: RealDisk) -> None:
-    """Without the file `origin` the database is not rebuilt, because the log may not contain the data set."""
+    """Without the file `origin` the database is not rebuilt, because the log may not contain the voter set."""
     store_with_records(real)
     real.close()
     for name in ("tree.db", "origin"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cfs.log.log import ReplicatedLog
-from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage, LogRecord, RecordKind
+from cfs.log.records import EpochKind, EpochRecord, Lineage, LogRecord, RecordKind, VoterSet
 from transport.errors import WireError
 from transport.ids import NO_RING, RingId
 
@@ -17,13 +17,13 @@ def add(log: ReplicatedLog, epoch: RingId, count: int = 1) -> None:
         log.append(LogRecord.after(log.end, epoch, RecordKind.OPERATION, b"op"))
 
 
-def open_epoch(log: ReplicatedLog, ring: RingId, kind: EpochKind = EpochKind.MAJORITY, data_set: int = 1) -> None:
-    record = EpochRecord(ring, log.end.epoch, log.end.index + 1, data_set, kind, 0, (1, 2))
+def open_epoch(log: ReplicatedLog, ring: RingId, kind: EpochKind = EpochKind.MAJORITY, voter_set: int = 1) -> None:
+    record = EpochRecord(ring, log.end.epoch, log.end.index + 1, voter_set, kind, 0, (1, 2))
     log.append(LogRecord.after(log.end, ring, RecordKind.EPOCH, record.encode()))
 
 
-def append_data_set(log: ReplicatedLog, data_set: DataSet) -> int:
-    log.append(LogRecord.after(log.end, log.end.epoch, RecordKind.DATA_SET, data_set.encode()))
+def append_voter_set(log: ReplicatedLog, voter_set: VoterSet) -> int:
+    log.append(LogRecord.after(log.end, log.end.epoch, RecordKind.VOTER_SET, voter_set.encode()))
     return log.end.index
 
 
@@ -65,36 +65,36 @@ def test_unrelated_logs_have_no_common_index():
     assert log.last_common_index(other.recent_epochs()[1:] or other.recent_epochs(), 4) in (None, 0)
 
 
-def test_truncation_reverts_epochs_and_data_sets():
-    """Dropping a tail also removes the epochs and data sets in it."""
-    log = ReplicatedLog(lineage=Lineage((), DataSet(1, {1: 1})))
+def test_truncation_reverts_epochs_and_voter_sets():
+    """Dropping a tail also removes the epochs and voter sets in it."""
+    log = ReplicatedLog(lineage=Lineage((), VoterSet(1, {1: 1})))
     open_epoch(log, A)
     add(log, A)
-    append_data_set(log, DataSet(2, {1: 1, 2: 1}))
+    append_voter_set(log, VoterSet(2, {1: 1, 2: 1}))
     open_epoch(log, B)
     assert [record.index for record in log.truncate(2)] == [3, 4]
-    assert log.data_sets(2) == (DataSet(1, {1: 1}), None)
+    assert log.voter_sets(2) == (VoterSet(1, {1: 1}), None)
     assert [epoch.ring_id for epoch in log.epochs] == [A]
 
 
-def test_change_of_the_data_set_is_pending_until_committed():
-    """A data set change becomes active once it is committed."""
-    log = ReplicatedLog(lineage=Lineage((), DataSet(1, {1: 1})))
+def test_change_of_the_voter_set_is_pending_until_committed():
+    """A voter set change becomes active once it is committed."""
+    log = ReplicatedLog(lineage=Lineage((), VoterSet(1, {1: 1})))
     open_epoch(log, A)
-    new = DataSet(2, {1: 1, 2: 1})
-    index = append_data_set(log, new)
-    assert log.data_sets(index - 1) == (DataSet(1, {1: 1}), (index, new))
-    assert log.data_sets(index) == (new, None)
+    new = VoterSet(2, {1: 1, 2: 1})
+    index = append_voter_set(log, new)
+    assert log.voter_sets(index - 1) == (VoterSet(1, {1: 1}), (index, new))
+    assert log.voter_sets(index) == (new, None)
 
 
 def test_narrow_epoch_cancels_a_pending_change():
-    """A narrow epoch cancels a pending data set change."""
-    log = ReplicatedLog(lineage=Lineage((), DataSet(1, {1: 1})))
+    """A narrow epoch cancels a pending voter set change."""
+    log = ReplicatedLog(lineage=Lineage((), VoterSet(1, {1: 1})))
     open_epoch(log, A)
-    append_data_set(log, DataSet(2, {1: 1, 2: 1}))
-    open_epoch(log, B, EpochKind.NARROW, data_set=1)
-    assert log.data_sets(log.end.index) == (DataSet(1, {1: 1}), None)
-    assert log.lineage(log.end.index).data_set.version == 1
+    append_voter_set(log, VoterSet(2, {1: 1, 2: 1}))
+    open_epoch(log, B, EpochKind.NARROW, voter_set=1)
+    assert log.voter_sets(log.end.index) == (VoterSet(1, {1: 1}), None)
+    assert log.lineage(log.end.index).voter_set.version == 1
 
 
 def test_rank_has_the_last_majority_epoch():
@@ -108,38 +108,38 @@ def test_rank_has_the_last_majority_epoch():
     assert log.rank().last == (B, 8)
 
 
-def test_compaction_keeps_epochs_and_data_set():
-    """After a compaction, the epochs and the data set are still available."""
-    log = ReplicatedLog(lineage=Lineage((), DataSet(1, {1: 1})))
+def test_compaction_keeps_epochs_and_voter_set():
+    """After a compaction, the epochs and the voter set are still available."""
+    log = ReplicatedLog(lineage=Lineage((), VoterSet(1, {1: 1})))
     open_epoch(log, A)
-    append_data_set(log, DataSet(2, {1: 2}))
+    append_voter_set(log, VoterSet(2, {1: 2}))
     add(log, A, 5)
     before = log.rank()
     log.compact(4)
     assert log.base.index == 4
     assert log.position_at(3) is None
     assert log.rank() == before
-    assert log.data_sets(7)[0] == DataSet(2, {1: 2})
+    assert log.voter_sets(7)[0] == VoterSet(2, {1: 2})
     assert [record.index for record in log.slice(4, 6)] == [5, 6]
     assert log.epoch_at(5) == A
     assert ReplicatedLog().epoch_at(0) == NO_RING
 
 
-def test_data_sets_follow_every_change_of_the_log():
-    """The active data set is correct after every change to the log, although it is cached."""
-    first, second, third = DataSet(1, {1: 1}), DataSet(2, {1: 1, 2: 1}), DataSet(3, {2: 1})
+def test_voter_sets_follow_every_change_of_the_log():
+    """The active voter set is correct after every change to the log, although it is cached."""
+    first, second, third = VoterSet(1, {1: 1}), VoterSet(2, {1: 1, 2: 1}), VoterSet(3, {2: 1})
     log = ReplicatedLog(lineage=Lineage((), first))
     open_epoch(log, A)
-    assert log.data_sets(log.end.index) == (first, None)
-    index = append_data_set(log, second)
-    assert log.data_sets(index) == (second, None)
+    assert log.voter_sets(log.end.index) == (first, None)
+    index = append_voter_set(log, second)
+    assert log.voter_sets(index) == (second, None)
     log.truncate(index - 1)
-    assert log.data_sets(index) == (first, None)
-    append_data_set(log, second)
-    assert log.data_sets(index - 1) == (first, (index, second))
-    open_epoch(log, B, EpochKind.NARROW, data_set=1)
-    assert log.data_sets(log.end.index) == (first, None)
-    append_data_set(log, third)
-    assert log.data_sets(index) == (first, (index + 2, third))
+    assert log.voter_sets(index) == (first, None)
+    append_voter_set(log, second)
+    assert log.voter_sets(index - 1) == (first, (index, second))
+    open_epoch(log, B, EpochKind.NARROW, voter_set=1)
+    assert log.voter_sets(log.end.index) == (first, None)
+    append_voter_set(log, third)
+    assert log.voter_sets(index) == (first, (index + 2, third))
     log.compact(index + 2)
-    assert log.data_sets(log.end.index) == (third, None)
+    assert log.voter_sets(log.end.index) == (third, None)

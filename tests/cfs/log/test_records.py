@@ -1,4 +1,4 @@
-"""Tests the encoding and the chain of log records, epochs and data sets (cfs/log/records.py)."""
+"""Tests the encoding and the chain of log records, epochs and voter sets (cfs/log/records.py)."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cfs.log.records import GENESIS, START, DataSet, EpochKind, EpochRecord, Lineage, LogRecord, RecordKind
+from cfs.log.records import GENESIS, START, EpochKind, EpochRecord, Lineage, LogRecord, RecordKind, VoterSet
 from tests.cfs.building import EPOCH, put, records
 from transport.errors import WireError
 from transport.ids import NO_RING
 
 OPENED = EpochRecord(EPOCH, NO_RING, 1, 2, EpochKind.NARROW, 3, (1, 2, 65535))
-SET = DataSet(2, {3: 1, 1: 2})
+SET = VoterSet(2, {3: 1, 1: 2})
 
 
 def test_golden_record_and_chain() -> None:
@@ -37,7 +37,7 @@ def test_chain_covers_the_whole_record() -> None:
     for field, value in (
         ("index", 3),
         ("epoch", NO_RING),
-        ("kind", RecordKind.DATA_SET),
+        ("kind", RecordKind.VOTER_SET),
         ("body", b"else"),
         ("chain", GENESIS),
     ):
@@ -46,16 +46,16 @@ def test_chain_covers_the_whole_record() -> None:
         assert not changed.follows(one.position)
 
 
-def test_epochs_and_data_sets_are_decoded_as_encoded() -> None:
-    """Epoch records, data sets and lineages are unchanged after encoding and decoding."""
+def test_epochs_and_voter_sets_are_decoded_as_encoded() -> None:
+    """Epoch records, voter sets and lineages are unchanged after encoding and decoding."""
     lineage = Lineage((OPENED, OPENED), SET)
     assert EpochRecord.decode(OPENED.encode()) == OPENED
-    assert DataSet.decode(SET.encode()) == SET
-    assert DataSet.decode(SET.encode()).votes == SET.votes
+    assert VoterSet.decode(SET.encode()) == SET
+    assert VoterSet.decode(SET.encode()).votes == SET.votes
     assert Lineage.decode(lineage.encode()) == lineage
 
 
-@given(st.sampled_from([LogRecord, EpochRecord, DataSet, Lineage]), st.binary(max_size=120))
+@given(st.sampled_from([LogRecord, EpochRecord, VoterSet, Lineage]), st.binary(max_size=120))
 def test_any_bytes_decode_or_raise_wire_error(kind: type[LogRecord], data: bytes) -> None:
     """Decoding arbitrary bytes raises nothing but WireError, and allocates little memory."""
     try:
@@ -64,9 +64,9 @@ def test_any_bytes_decode_or_raise_wire_error(kind: type[LogRecord], data: bytes
         pass
 
 
-def test_data_set_with_a_duplicate_node_is_rejected() -> None:
-    """A data set that lists a node twice is rejected, because its votes would count twice."""
+def test_voter_set_with_a_duplicate_node_is_rejected() -> None:
+    """A voter set that lists a node twice is rejected, because its votes would count twice."""
     raw = bytearray(SET.encode())
     raw[10:12] = raw[16:18]
     with pytest.raises(WireError):
-        DataSet.decode(bytes(raw))
+        VoterSet.decode(bytes(raw))

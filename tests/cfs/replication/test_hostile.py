@@ -12,13 +12,13 @@ from cfs.log.log import EpochSpan
 from cfs.log.records import (
     MAX_NUMBER,
     START,
-    DataSet,
     EpochKind,
     EpochRecord,
     Lineage,
     LogPosition,
     LogRecord,
     RecordKind,
+    VoterSet,
 )
 from cfs.replication import messages as wire
 from cfs.replication import transfer_receive
@@ -50,15 +50,15 @@ def epoch_spans(*made: tuple[int, int]) -> tuple[EpochSpan, ...]:
         wire.Report(end=LogPosition(HUGE)),
         wire.Report(end=LogPosition(1, RingId(HUGE, 1))),
         wire.Report(committed=(RingId(1, 1), HUGE)),
-        wire.Report(data_set=DataSet(HUGE, {1: 1})),
-        wire.Report(pending=(HUGE, DataSet(1, {1: 1}))),
+        wire.Report(voter_set=VoterSet(HUGE, {1: 1})),
+        wire.Report(pending=(HUGE, VoterSet(1, {1: 1}))),
         wire.Report(nodes=dict.fromkeys(range(1, 1100), 1)),
         wire.Report(known=dict.fromkeys(range(1, 1100), (NO_RING, 0))),
         wire.Report(end=LogPosition(9), tail=epoch_spans((4, 0), (8, 0))),
         wire.Report(end=LogPosition(9), tail=epoch_spans((8, 0), (4, 5))),
         wire.Report(end=LogPosition(9), tail=epoch_spans((4, 0), (8, 10))),
         wire.Need(1, LogPosition(9), 0, False, epoch_spans((4, 5), (8, 0)), bytes(wire.SUM_BYTES)),
-        wire.ProposeSet(DataSet(HUGE, {1: 1})),
+        wire.ProposeSet(VoterSet(HUGE, {1: 1})),
     ],
 )
 def test_excessive_numbers_and_lists_are_rejected(message: wire.Message) -> None:
@@ -90,11 +90,11 @@ def test_lineage_size_is_limited() -> None:
         ({1: 1, 2: 1}, 1),
     ],
 )
-def test_invalid_data_set_change_is_ignored(votes: dict[int, int], version: int) -> None:
-    """A data set that is not the next version, or changes several nodes at once, is ignored by all members."""
-    assert not is_next_version(DataSet(1, {1: 1, 2: 1, 3: 1}), DataSet(version, votes))
-    assert not is_next_version(DataSet(1, {1: 1}), DataSet(2, {}))
-    assert is_next_version(DataSet(1, {1: 1, 2: 1, 3: 1}), DataSet(2, {1: 1, 2: 1}))
+def test_invalid_voter_set_change_is_ignored(votes: dict[int, int], version: int) -> None:
+    """A voter set that is not the next version, or changes several nodes at once, is ignored by all members."""
+    assert not is_next_version(VoterSet(1, {1: 1, 2: 1, 3: 1}), VoterSet(version, votes))
+    assert not is_next_version(VoterSet(1, {1: 1}), VoterSet(2, {}))
+    assert is_next_version(VoterSet(1, {1: 1, 2: 1, 3: 1}), VoterSet(2, {1: 1, 2: 1}))
 
 
 # --- a transfer --------------------------------------------------------------------------------------------------
@@ -207,7 +207,7 @@ def multicast(cluster: Cluster, node: int, message: wire.Message) -> None:
         wire.Ready(1, MAX_NUMBER, bytes(32)),
         wire.Lost(),
         wire.Barrier((1 << 64) - 1),
-        wire.ProposeSet(DataSet(2, {})),
+        wire.ProposeSet(VoterSet(2, {})),
         wire.Propose(struct.pack("!BB", 1, 255)),
         wire.Need(1, LogPosition(MAX_NUMBER), MAX_NUMBER, False, epoch_spans((4, 5)), bytes(wire.SUM_BYTES)),
         wire.Report(known=dict.fromkeys(range(1, 1000), (RingId(MAX_NUMBER, 1), MAX_NUMBER))),

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cfs.log.log import NO_MARK, EpochSpan, LogRank, Mark
-from cfs.log.records import DataSet, EpochKind, LogPosition
+from cfs.log.records import EpochKind, LogPosition, VoterSet
 from cfs.replication.leader_choice import LeaderChoice, choose_leader, local_mode_ring
 from cfs.replication.messages import Health, Report
 from transport.ids import NO_RING, RingId
@@ -18,15 +18,15 @@ from transport.ids import NO_RING, RingId
 G, A, B, C = RingId(1, 1), RingId(10, 1), RingId(20, 1), RingId(30, 1)
 NOW = RingId(100, 1)
 M, N, W = EpochKind.MAJORITY, EpochKind.NARROW, EpochKind.WITNESSED
-THREE = DataSet(1, {1: 1, 2: 1, 3: 1})
-FOUR = DataSet(1, {1: 1, 2: 1, 3: 1, 4: 1})
+THREE = VoterSet(1, {1: 1, 2: 1, 3: 1})
+FOUR = VoterSet(1, {1: 1, 2: 1, 3: 1, 4: 1})
 TOP = (1 << 32) - 1
 ALONE = RingId(7, 3, 0x9ABCDEF0)  # the configuration of node 3 with itself
 EMPTY = RingId(0, 3, 5)
 
 
 def make_report(
-    epochs: list[tuple[RingId, int, EpochKind]], end: int, data_set: DataSet = THREE, **more: Any
+    epochs: list[tuple[RingId, int, EpochKind]], end: int, voter_set: VoterSet = THREE, **more: Any
 ) -> Report:
     """Return the report of a good store with these epochs (ring, first index, kind) and its last record at `end`."""
     chain = [EpochSpan(G, 0, M), *(EpochSpan(*epoch) for epoch in epochs)]
@@ -40,12 +40,12 @@ def make_report(
         upto = span.first_index - 1
     made = Report(
         health=Health.GOOD,
-        nodes=dict(data_set.votes),
+        nodes=dict(voter_set.votes),
         rank=LogRank(0, majority, (last, end)),
         end=LogPosition(end, last, bytes([last.seq]) * 32 if end else bytes(32)),
         origin=G,
         tail=tuple(chain),
-        data_set=data_set,
+        voter_set=voter_set,
     )
     for name, value in more.items():
         setattr(made, name, value)
@@ -173,7 +173,7 @@ def test_reports_of_a_data_majority_are_needed():
 def test_half_of_the_stores_suffices_with_a_majority_present():
     """Good stores with half of the votes suffice, because every majority includes at least one of them."""
     lost = Report(health=Health.LOST, nodes={1: 1, 2: 1})
-    two = DataSet(1, {1: 1, 2: 1})
+    two = VoterSet(1, {1: 1, 2: 1})
     assert decide((1, make_report([(A, 1, M)], 5, two)), (2, lost)).leader == 1
 
 
@@ -216,13 +216,13 @@ def test_stores_of_two_clusters_are_not_merged():
 
 
 def test_pending_change_needs_a_majority_of_both_sets():
-    """While a change of the data set is pending, a majority of both the old and the new set is needed."""
-    new = DataSet(2, {1: 1, 2: 1, 3: 1, 4: 3})
+    """While a change of the voter set is pending, a majority of both the old and the new set is needed."""
+    new = VoterSet(2, {1: 1, 2: 1, 3: 1, 4: 3})
     one = make_report([(A, 1, M)], 5, pending=(5, new))
     assert decide((1, one), (2, one)).kind is N
     assert decide((1, one), (2, one), (4, one)).kind is M
     known = make_report([(A, 1, M)], 5, pending=(5, new), committed=(A, 5))
-    assert decide((1, known), (4, one)).data_set == new
+    assert decide((1, known), (4, one)).voter_set == new
 
 
 def test_first_start_needs_every_configured_node_and_equal_lists():
@@ -279,7 +279,7 @@ def test_forced_epochs_of_two_nodes_have_different_names():
 
 def test_forced_epoch_loses_to_a_narrow_primary():
     """Of two nodes, the one that was in local mode loses to the other, even if it has more writes."""
-    two = DataSet(1, {1: 1, 2: 1})
+    two = VoterSet(1, {1: 1, 2: 1})
     forced = make_report([(A, 1, M), (local_mode_ring(A, 1, ALONE), 6, N)], 900, two)
     assert decide((1, forced), (2, make_report([(A, 1, M), (B, 6, N)], 7, two))).leader == 2
 
@@ -301,7 +301,7 @@ def local_mode_store(nodes: dict[int, int], majority: bool = False) -> Report:
         end=end,
         origin=EMPTY,
         tail=(EpochSpan(EMPTY, 0, N), *((EpochSpan(B, 3, M),) if majority else ())),
-        data_set=DataSet(1, {3: 1}),
+        voter_set=VoterSet(1, {3: 1}),
     )
 
 

@@ -56,7 +56,7 @@ def test_recovered_node_leads_and_other_writes_are_quarantined():
     assert (survey.needed, survey.absent, survey.outvoted, survey.objection) == (True, (2, 3), True, "")
     recover(cluster, 1)
     cluster.run(1.0)
-    assert (status(cluster, 1).kind, status(cluster, 1).data_set, status(cluster, 1).era) == ("majority", {1: 1}, 1)
+    assert (status(cluster, 1).kind, status(cluster, 1).voter_set, status(cluster, 1).era) == ("majority", {1: 1}, 1)
     later = acknowledged_write(cluster, 1, "later")
     cluster.finish()
     for node in (1, 2, 3):
@@ -66,7 +66,7 @@ def test_recovered_node_leads_and_other_writes_are_quarantined():
             True,
             False,
         ]
-        assert status(cluster, node).data_set == {1: 1, 2: 1, 3: 1}
+        assert status(cluster, node).voter_set == {1: 1, 2: 1, 3: 1}
     assert lost in cluster.checks.quarantined_ids()
     assert not {mine, later} & cluster.checks.quarantined_ids()
 
@@ -88,8 +88,8 @@ def test_survey_counts_unconfirmed_writes():
     assert (copy.revision, copy.unsettled) == (2, 0)
 
 
-def test_other_survivors_join_the_data_set():
-    """After the recovery the other surviving node joins the data set once it has the state."""
+def test_other_survivors_join_the_voter_set():
+    """After the recovery the other surviving node joins the voter set once it has the state."""
     cluster = cluster_of(5, frozenset({1, 2}))
     for node in (3, 4, 5):
         cluster.crash(node)
@@ -97,7 +97,7 @@ def test_other_survivors_join_the_data_set():
     assert status(cluster, 1).kind == "narrow"
     recover(cluster, 2)
     cluster.run(1.0)
-    assert {n: (status(cluster, n).kind, status(cluster, n).data_set) for n in (1, 2)} == dict.fromkeys(
+    assert {n: (status(cluster, n).kind, status(cluster, n).voter_set) for n in (1, 2)} == dict.fromkeys(
         (1, 2), ("majority", {1: 1, 2: 1})
     )
     assert cluster.replica(1).survey().needed is False

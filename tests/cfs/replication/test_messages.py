@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from cfs.log.log import EpochSpan, LogRank
-from cfs.log.records import DataSet, EpochKind, LogPosition
+from cfs.log.records import EpochKind, LogPosition, VoterSet
 from cfs.replication import messages as wire
 from transport.errors import WireError
 from transport.ids import RingId
@@ -25,8 +25,8 @@ MESSAGES: list[wire.Message] = [
         (RingId(8, 1), 7),
         RingId(4, 1),
         TAIL,
-        DataSet(3, {1: 1}),
-        (9, DataSet(4, {1: 1, 2: 3})),
+        VoterSet(3, {1: 1}),
+        (9, VoterSet(4, {1: 1, 2: 3})),
         {2: (RingId(4, 1), 3)},
         7,
         6,
@@ -38,7 +38,7 @@ MESSAGES: list[wire.Message] = [
     wire.Ready(2, 9, b"c" * 32),
     wire.Lost(),
     wire.Propose(b"operation"),
-    wire.ProposeSet(DataSet(2, {1: 1, 3: 1})),
+    wire.ProposeSet(VoterSet(2, {1: 1, 3: 1})),
     wire.Barrier(4),
     wire.Need(1, END, 7, True, TAIL, bytes(wire.SUM_BYTES)),
     wire.Start(1, 5, 3, 9, None),
@@ -95,6 +95,6 @@ def test_list_lengths_are_limited():
     with pytest.raises(WireError):
         wire.decode(wire.encode(RING, wire.Report(tail=TAIL * 20)))
     with pytest.raises(WireError):
-        wire.decode(wire.encode(RING, wire.ProposeSet(DataSet(1, dict.fromkeys(range(1, 1100), 1)))))
+        wire.decode(wire.encode(RING, wire.ProposeSet(VoterSet(1, dict.fromkeys(range(1, 1100), 1)))))
     with pytest.raises(WireError):
         wire.decode(wire.encode(RING, wire.Chunk(1, 1, False, bytes(wire.CHUNK_BYTES + 1))))

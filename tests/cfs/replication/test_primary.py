@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cfs.log.records import DataSet, EpochKind, LogPosition
+from cfs.log.records import EpochKind, LogPosition, VoterSet
 from cfs.replication import messages as wire
 from cfs.replication.catchup import CatchUp
 from cfs.replication.leader_choice import LeaderChoice
@@ -32,8 +32,8 @@ from transport.ids import RingId
     ],
 )
 def test_data_majority(nodes: set[int], votes: dict[int, int], members: tuple[int, ...], answer: bool):
-    """A required set has more than half of the votes, or both nodes of a data set of two."""
-    assert is_required_set(nodes, DataSet(1, votes), members) is answer
+    """A required set has more than half of the votes, or both nodes of a voter set of two."""
+    assert is_required_set(nodes, VoterSet(1, votes), members) is answer
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_data_majority(nodes: set[int], votes: dict[int, int], members: tuple[in
 )
 def test_index_on_disk_on_a_majority(claims: dict[int, int], votes: dict[int, int], index: int):
     """`majority_index` returns the highest index that a required set has on disk."""
-    assert majority_index(claims, DataSet(1, votes), tuple(votes)) == index
+    assert majority_index(claims, VoterSet(1, votes), tuple(votes)) == index
 
 
 def test_records_before_the_opening_are_held_by_all_ready_members() -> None:
@@ -65,18 +65,18 @@ def test_records_before_the_opening_are_held_by_all_ready_members() -> None:
 def test_narrow_write_is_on_every_reported_disk() -> None:
     """A write in a narrow primary is committed only when every ready member has it, including learners.
 
-    Node 4 has the state but is in no data set yet. A member that has sent LOST is neither reported nor waited for.
+    Node 4 has the state but is in no voter set yet. A member that has sent LOST is neither reported nor waited for.
     """
     primary = Primary(RingId(7, 1, 1), (1, 4))
-    data_set = DataSet(1, {1: 1, 2: 1, 3: 1})
-    primary.choice = LeaderChoice(leader=1, kind=EpochKind.NARROW, data_set=data_set, good=frozenset({1, 4}))
+    voter_set = VoterSet(1, {1: 1, 2: 1, 3: 1})
+    primary.choice = LeaderChoice(leader=1, kind=EpochKind.NARROW, voter_set=voter_set, good=frozenset({1, 4}))
     primary.opened, primary.first_index, primary.ready = True, 5, {1, 4}
     primary.claims = {1: 9, 4: 7}
-    assert primary.commit_index((data_set, None)) == 7
+    assert primary.commit_index((voter_set, None)) == 7
     primary.on_lost(4)
-    assert primary.commit_index((data_set, None)) == 9
+    assert primary.commit_index((voter_set, None)) == 9
     primary.on_lost(1)
-    assert primary.commit_index((data_set, None)) == 0
+    assert primary.commit_index((voter_set, None)) == 0
 
 
 @pytest.mark.parametrize(
@@ -90,21 +90,21 @@ def test_narrow_write_is_on_every_reported_disk() -> None:
 def test_witnessed_epoch_keeps_half_of_the_votes(votes: dict[int, int], accepted: bool) -> None:
     """With half of the data, the voter set changes only if the holders keep at least half of its votes."""
     primary = Primary(RingId(7, 1, 1), (1, 2, 5))
-    data_set = DataSet(1, {1: 1, 2: 1, 3: 1, 4: 1})
-    primary.choice = LeaderChoice(leader=1, kind=EpochKind.WITNESSED, data_set=data_set, good=frozenset({1, 2}))
+    voter_set = VoterSet(1, {1: 1, 2: 1, 3: 1, 4: 1})
+    primary.choice = LeaderChoice(leader=1, kind=EpochKind.WITNESSED, voter_set=voter_set, good=frozenset({1, 2}))
     primary.opened, primary.holders, primary.ready = True, (1, 2), {1, 2, 5}
-    assert primary.accepts(DataSet(2, votes)) is accepted
-    assert primary.can_commit((data_set, (9, DataSet(2, votes)))) is accepted
+    assert primary.accepts(VoterSet(2, votes)) is accepted
+    assert primary.can_commit((voter_set, (9, VoterSet(2, votes)))) is accepted
 
 
 def test_witnessed_epoch_opens_with_half_of_a_pending_set_too() -> None:
     """Node 2 has died while node 3 was being added. Without node 3 as a holder, nothing could be committed."""
     primary = Primary(RingId(7, 1, 1), (1, 3))
-    pending = DataSet(2, {1: 1, 2: 1, 3: 1})
+    pending = VoterSet(2, {1: 1, 2: 1, 3: 1})
     primary.choice = LeaderChoice(
         leader=1,
         kind=EpochKind.WITNESSED,
-        data_set=DataSet(1, {1: 1, 2: 1}),
+        voter_set=VoterSet(1, {1: 1, 2: 1}),
         pending=(4, pending),
         good=frozenset({1, 3}),
         half=True,
@@ -113,7 +113,7 @@ def test_witnessed_epoch_opens_with_half_of_a_pending_set_too() -> None:
     base = primary.choice.base
     assert not primary.on_ready(1, wire.Ready(0, base.index, base.chain))
     assert primary.on_ready(3, wire.Ready(0, base.index, base.chain))
-    assert primary.can_commit((primary.choice.data_set, primary.choice.pending))
+    assert primary.can_commit((primary.choice.voter_set, primary.choice.pending))
 
 
 def test_late_chunk_does_not_end_a_new_request() -> None:

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from cfs.log.log import NO_MARK, Mark
-from cfs.log.records import DataSet
+from cfs.log.records import VoterSet
 from cfs.replication import messages as wire
 from cfs.replication import short_reports
 from cfs.replication.leader_choice import choose_leader
@@ -27,9 +27,9 @@ LARGE = short_reports.FEW_MEMBERS + 1
 
 def full_reports(count: int) -> dict[int, Report]:
     """Return the reports of a ring that ended during writes: all logs end at different places."""
-    data_set = DataSet(1, dict.fromkeys(range(1, count + 1), 1))
-    claims = {node: (A, 5 + node) for node in data_set.votes}
-    return {node: make_report([(A, 1, M)], 10 + node, data_set, known=claims) for node in data_set.votes}
+    voter_set = VoterSet(1, dict.fromkeys(range(1, count + 1), 1))
+    claims = {node: (A, 5 + node) for node in voter_set.votes}
+    return {node: make_report([(A, 1, M)], 10 + node, voter_set, known=claims) for node in voter_set.votes}
 
 
 def send(reports: dict[int, Report], shown: dict[int, Mark]) -> dict[int, bytes]:
@@ -98,7 +98,7 @@ def test_short_reports_choose_like_full_ones(seed: int):
         known = {other: (A, 10 + other + (random.random() < 0.04)) for other in range(1, 9) if other != node}
         reports[node] = replace(report, known=known, health=Health.LOST if random.random() < 0.1 else Health.GOOD)
         if random.random() < 0.3:
-            reports[node].pending = (9, DataSet(2, dict.fromkeys(range(1, 7), 1)))
+            reports[node].pending = (9, VoterSet(2, dict.fromkeys(range(1, 7), 1)))
         if random.random() < 0.2:
             reports[node].nodes = {1: 1, node: 2}
     shown = {node: report.rank.majority for node, report in reports.items() if random.random() < 0.95}

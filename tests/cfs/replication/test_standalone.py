@@ -23,12 +23,12 @@ def standalone_node(seed: int = 1) -> Cluster:
 
 
 def test_standalone_host_is_the_only_holder():
-    """The data set of a standalone host contains only that host, so that others can join later."""
+    """The voter set of a standalone host contains only that host, so that others can join later."""
     cluster = standalone_node()
     cluster.start(3)
     cluster.run(1.0)
     status = cluster.replica(3).status()
-    assert (status.writable, status.kind, status.data_set) == (True, "majority", {3: 1})
+    assert (status.writable, status.kind, status.voter_set) == (True, "majority", {3: 1})
     assert cluster.replica(3).state.get("f9") is not None
 
 
@@ -42,7 +42,7 @@ def test_interrupted_takeover_is_repeated(seed: int):
         cluster.crash(3)
     cluster.start(3)
     cluster.run(1.0)
-    assert cluster.replica(3).status().data_set == {3: 1}
+    assert cluster.replica(3).status().voter_set == {3: 1}
     era = cluster.replica(3).status().era
     cluster.stop(3)
     cluster.start(3)
@@ -51,7 +51,7 @@ def test_interrupted_takeover_is_repeated(seed: int):
 
 
 def test_joining_node_becomes_a_holder():
-    """A node that joins the standalone host also joins the host's data set."""
+    """A node that joins the standalone host also joins the host's voter set."""
     cluster = standalone_node()
     cluster.start(3)
     write(cluster, 3, 5, prefix="alone")
@@ -63,7 +63,7 @@ def test_joining_node_becomes_a_holder():
     cluster.run(2.0)
     for node in (3, 4):
         status = cluster.replica(node).status()
-        assert (status.kind, status.data_set) == ("majority", {3: 1, 4: 1})
+        assert (status.kind, status.voter_set) == ("majority", {3: 1, 4: 1})
         assert cluster.replica(node).state.get("alone4") is not None
 
 

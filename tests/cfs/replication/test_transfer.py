@@ -26,8 +26,8 @@ def add_files(state: TreeState, log: ReplicatedLog, names: list[str], size: int 
         state.apply(operation, log.end.index)
 
 
-def need_of(state: TreeState, whole: bool = False) -> wire.Need:
-    return wire.Need(1, ReplicatedLog().end, state.index, whole, (), b"".join(state.bucket_sums()))
+def need_of(state: TreeState, everything: bool = False) -> wire.Need:
+    return wire.Need(1, ReplicatedLog().end, state.index, everything, (), b"".join(state.bucket_sums()))
 
 
 def run_transfer(
@@ -47,9 +47,9 @@ def run_transfer(
 
 
 def transfer_state(
-    state: TreeState, log: ReplicatedLog, mine: TreeState, whole: bool = False
+    state: TreeState, log: ReplicatedLog, mine: TreeState, everything: bool = False
 ) -> tuple[transfer_receive.ReceivedTransfer, int]:
-    need = need_of(mine, whole)
+    need = need_of(mine, everything)
     start = wire.Start(1, 1, 2, 0, transfer_send.differing_buckets(state, need))
     sender = transfer_send.TransferSender(start, need, state, log, log.end.index)
     receiver = transfer_receive.TransferReceiver(start, need, mine, None)
@@ -177,7 +177,7 @@ def test_only_log_records_are_sent_if_possible():
 )
 def test_invalid_stream_raises_wire_error(data: bytes):
     """An invalid stream raises WireError."""
-    need = need_of(TreeState(), whole=True)
+    need = need_of(TreeState(), everything=True)
     receiver = transfer_receive.TransferReceiver(wire.Start(1, 1, 2, 0, ()), need, TreeState(), None)
     with pytest.raises(WireError):
         receiver.receive_chunk(wire.Chunk(1, 1, True, data))

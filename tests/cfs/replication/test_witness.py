@@ -285,7 +285,7 @@ def test_missing_node_is_removed():
     del cluster.votes[4]
     cluster.reload_nodes()
     cluster.run(1.0)
-    assert cluster.replica(1).status().data_set == {1: 1, 2: 1, 3: 1}
+    assert cluster.replica(1).status().voter_set == {1: 1, 2: 1, 3: 1}
     assert write(cluster, 1, "after")
     cluster.partition({1, 3}, {2})
     cluster.run(2.0)

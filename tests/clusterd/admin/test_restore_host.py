@@ -135,8 +135,8 @@ def test_the_restored_store_needs_no_other_node(host: Host) -> None:
     host.restore()
     store = host.store()
     (epoch,) = store.lineage.epochs
-    assert (epoch.holders, store.lineage.data_set.votes) == ((2,), {2: 1})
-    assert epoch.data_set == store.lineage.data_set.version
+    assert (epoch.holders, store.lineage.voter_set.votes) == ((2,), {2: 1})
+    assert epoch.voter_set == store.lineage.voter_set.version
     assert bytes(store.state.entries["a"].data) == b"1"
 
 

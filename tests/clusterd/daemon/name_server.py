@@ -42,7 +42,7 @@ class NameServer:
 def name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     server = NameServer()
     monkeypatch.setattr(socket, "getaddrinfo", server.getaddrinfo)
-    monkeypatch.setattr(address_book, "PATIENCE", 0.01)
+    monkeypatch.setattr(address_book, "REFRESH_TIMEOUT", 0.01)
     yield server
     server.answers.set()
 

@@ -22,7 +22,7 @@ from quorum.device.client import DeviceClient
 from quorum.device.client_events import VoteChanged
 from quorum.device.credentials import PATH
 from quorum.device.options import DeviceOptions, HeuristicsOptions
-from quorum.device.wire import Kind
+from quorum.device.wire import MessageKind
 from tests.clusterd.daemon.name_server import NameServer, name_server, open_book
 from tests.clusterd.daemon.priority import ORDINARY, realtime_priority
 from tests.clusterd.daemon.tls_arbiter import Authority, TlsArbiter
@@ -114,7 +114,11 @@ async def test_a_vote_arrives_over_tls(authority: Authority, arbiter: TlsArbiter
     await watching
     shell.connection.close()
     assert longest < 0.02
-    assert [message.kind for message in arbiter.received[:3]] == [Kind.PREINIT, Kind.STARTTLS, Kind.INIT]
+    assert [message.kind for message in arbiter.received[:3]] == [
+        MessageKind.PREINIT,
+        MessageKind.STARTTLS,
+        MessageKind.INIT,
+    ]
 
 
 async def test_new_credentials_lead_to_a_new_connection(authority: Authority, arbiter: TlsArbiter) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from cfs.limits import FILES_LEVEL
 from cfs.log.disk_requests import StoreHealth, StoreImage
-from cfs.log.records import DataSet, EpochKind, EpochRecord, Lineage, LogPosition
+from cfs.log.records import EpochKind, EpochRecord, Lineage, LogPosition, VoterSet
 from cfs.tree.entries import StateImage
 from cfs.tree.operations import ID_BYTES, Kind, Operation
 from clusterd.config.parser import ConfigError, Problem
@@ -83,7 +83,7 @@ def test_the_node_counts_alone_and_knows_the_others():
 
 
 TREE = StoreImage(
-    StoreHealth.OK, position=LogPosition(5, RingId(1, 1), bytes(32)), lineage=Lineage((), DataSet(1, {1: 1, 2: 1}))
+    StoreHealth.OK, position=LogPosition(5, RingId(1, 1), bytes(32)), lineage=Lineage((), VoterSet(1, {1: 1, 2: 1}))
 )
 
 
@@ -117,7 +117,7 @@ def tree_of(*nodes: int) -> StoreImage:
     """Return a store as these nodes had it in their first epoch."""
     ring = RingId(1, 1)
     epoch = EpochRecord(ring, NO_RING, 1, 1, EpochKind.MAJORITY, 0, nodes)
-    lineage = Lineage((epoch,), DataSet(1, dict.fromkeys(nodes, 1)))
+    lineage = Lineage((epoch,), VoterSet(1, dict.fromkeys(nodes, 1)))
     position = LogPosition(1, ring, bytes(32))
     return StoreImage(StoreHealth.OK, "", StateImage(1), position, lineage, commit_index=1)
 

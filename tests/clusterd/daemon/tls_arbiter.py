@@ -19,7 +19,7 @@ from cryptography.x509.oid import NameOID
 from quorum.device.credentials import DeviceCredentials
 from quorum.device.frames import Frame
 from quorum.device.types import Vote
-from quorum.device.wire import Kind, ListType, Message, decode, encode
+from quorum.device.wire import ListType, Message, MessageKind, decode, encode
 from tests.quorum.device.client_world import reply_to
 
 _HEAD = struct.Struct("!HI")
@@ -95,7 +95,7 @@ class TlsArbiter:
                 kind, length = _HEAD.unpack(_read(client, _HEAD.size))
                 message = decode(Frame(kind, length, _read(client, length)))
                 self.received.append(message)
-                if kind == Kind.STARTTLS:
+                if kind == MessageKind.STARTTLS:
                     client = self._context.wrap_socket(client, server_side=True)
                     self._open.append(client)
                 reply = reply_to(message)

@@ -1,7 +1,7 @@
 """Startup of a node whose disk does not answer: the node stays out of the ring and logs the reason."""
 
 from clusterd.node.events import NodeEvent
-from clusterd.node.node import DISK_PATIENCE
+from clusterd.node.node import DISK_WARNING_DELAY
 from tests.clusterd.memory import MemoryCluster
 from transport.core import SilentLog
 from transport.events import Persist
@@ -43,7 +43,7 @@ def test_a_node_joins_only_after_its_ring_number_is_on_disk():
     """A node joins only after its disk has stored its ring number. Until then the others keep their ring."""
     memory = HangingDisk()
     memory.hosts[3].node._log = log = LineLog()
-    memory.run(0.9 * DISK_PATIENCE)
+    memory.run(0.9 * DISK_WARNING_DELAY)
     assert not log.lines
     memory.run(10.0)
     hung, others = memory.hosts[3].node, [memory.hosts[n].node for n in (1, 2)]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from clusterd.node.restored_snapshot import PATIENCE, SnapshotDetector, SnapshotRestored
+from clusterd.node.restored_snapshot import REPORT_DELAY, SnapshotDetector, SnapshotRestored
 from tests.clusterd.memory import MemoryCluster
 from transport.ids import NodeId
 
@@ -39,11 +39,18 @@ def verdicts(memory: MemoryCluster, nodes: Iterable[NodeId]) -> list[bool]:
     [
         (ONE_EACH, 2, {2, 3}, {2, 3}, 0.0, True),  # all other nodes
         (ONE_EACH, 2, {2}, {2, 3}, 99.0, False),  # one report from three nodes is not enough
-        (ONE_EACH, 2, {2}, {2}, PATIENCE / 2, False),  # the third node may still connect
-        (ONE_EACH, 2, {2}, {2}, PATIENCE, True),  # it is absent, so the only possible answer is the reporting node's
+        (ONE_EACH, 2, {2}, {2}, REPORT_DELAY / 2, False),  # the third node may still connect
+        (
+            ONE_EACH,
+            2,
+            {2},
+            {2},
+            REPORT_DELAY,
+            True,
+        ),  # it is absent, so the only possible answer is the reporting node's
         ({1: 1, 2: 1}, 2, {2}, {2}, 0.0, True),  # each of two nodes can deny the other its quorum
         ({1: 1, 2: 1}, 1, {2}, {2}, 0.0, False),  # two_node
-        ({1: 1, 2: 1}, 1, {2}, {2}, PATIENCE, True),
+        ({1: 1, 2: 1}, 1, {2}, {2}, REPORT_DELAY, True),
         (dict.fromkeys(range(1, 6), 1), 3, {2, 3}, {2, 3, 4, 5}, 99.0, False),
         (dict.fromkeys(range(1, 6), 1), 3, {2, 3, 4}, {2, 3, 4, 5}, 0.0, True),
         ({1: 1, 2: 3, 3: 1}, 3, {2}, {2, 3}, 0.0, True),  # no node is quorate without node 2
@@ -68,7 +75,7 @@ def test_a_restored_node_stops_sending() -> None:
     memory.cut = {(1, 2), (1, 3)}  # its packets repeat old counters and would be dropped anyway
     memory.run(0.8)
     assert restore_events(memory, 1) == [SnapshotRestored((2, 3))]
-    memory.run(2 * PATIENCE)  # its process still runs, but sends nothing and repeats no event
+    memory.run(2 * REPORT_DELAY)  # its process still runs, but sends nothing and repeats no event
     assert restore_events(memory, 1) == [SnapshotRestored((2, 3))]
     assert memory.hosts[1].node.poll_transmit(memory.now) is None
     memory.hosts[1].alive = False
@@ -83,7 +90,7 @@ def test_a_single_false_reporter_stops_no_node() -> None:
     memory.run(3.0)
     for victim in (1, 3):
         report_falsely(memory, 2, victim)
-    memory.run(4 * PATIENCE)
+    memory.run(4 * REPORT_DELAY)
     assert not restore_events(memory, 1) and not restore_events(memory, 3)
     assert memory.hosts[1].node.snapshot_detector.reporters == {2} == memory.hosts[3].node.snapshot_detector.reporters
     assert verdicts(memory, (1, 2, 3)) == [True, True, True]

@@ -18,14 +18,14 @@ from clusterd.qnetd.connection import MAX_UNSENT
 from clusterd.qnetd.limits import MAX_STRANGERS
 from quorum.device.frames import encode_frame
 from quorum.device.types import Algorithm, TieBreaker
-from quorum.device.wire import Kind, Message, encode
+from quorum.device.wire import Message, MessageKind, encode
 from tests.clusterd.qnetd.conftest import RunningArbiter, connect
 from tests.harness.waiting import wait_until
 from transport.ids import RingId
 
 INIT = encode(
     Message(
-        Kind.INIT,
+        MessageKind.INIT,
         seq=3,
         node=1,
         algorithm=Algorithm.FFSPLIT,
@@ -55,7 +55,9 @@ def test_tls_may_begin_in_the_same_segment_as_starttls(arbiter: RunningArbiter):
     with pytest.raises(ssl.SSLWantReadError):
         tls.do_handshake()
     with socket.create_connection(("::1", arbiter.port), 5) as connection:
-        start = encode(Message(Kind.PREINIT, seq=1, cluster="prod")) + encode(Message(Kind.STARTTLS, seq=2))
+        start = encode(Message(MessageKind.PREINIT, seq=1, cluster="prod")) + encode(
+            Message(MessageKind.STARTTLS, seq=2)
+        )
         connection.sendall(start + outgoing.read())
         received = b""
         while len(received) < 24:
@@ -88,7 +90,7 @@ def test_garbage_costs_one_log_line(arbiter: RunningArbiter):
 
 def test_strangers_do_not_replace_a_node_of_another_address(arbiter: RunningArbiter):
     """A node that has not finished its handshake keeps its connection while two other hosts open many."""
-    request = encode(Message(Kind.PREINIT, seq=1, cluster="prod"))
+    request = encode(Message(MessageKind.PREINIT, seq=1, cluster="prod"))
     with ExitStack() as stack:
 
         def connection_from(address: str) -> socket.socket:
@@ -107,7 +109,7 @@ def test_a_stranger_may_send_little(arbiter: RunningArbiter):
     """A flood of valid messages ends at once."""
     with socket.create_connection(("127.0.0.1", arbiter.port), 5) as connection, pytest.raises(ConnectionError):
         for _ in range(1000):
-            connection.sendall(encode(Message(Kind.PREINIT, seq=1, cluster="prod")) * 1000)
+            connection.sendall(encode(Message(MessageKind.PREINIT, seq=1, cluster="prod")) * 1000)
     assert "arbiter: too many messages address=127.0.0.1" in arbiter.log()
 
 
@@ -118,8 +120,10 @@ def test_a_node_that_does_not_read_is_disconnected(arbiter: RunningArbiter):
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), frozenset())
     with connect(arbiter.port, credentials) as connection, pytest.raises((ConnectionError, ssl.SSLEOFError)):
         connection.sendall(INIT)
-        fields = encode(Message(Kind.ECHO_REQUEST, seq=1))[6:] + b"\xff\0\x27\x10" + bytes(10000)  # one is unknown
-        request = encode_frame(Kind.ECHO_REQUEST, fields)
+        fields = (
+            encode(Message(MessageKind.ECHO_REQUEST, seq=1))[6:] + b"\xff\0\x27\x10" + bytes(10000)
+        )  # one is unknown
+        request = encode_frame(MessageKind.ECHO_REQUEST, fields)
         for _ in range(100 * MAX_UNSENT // len(request)):
             connection.sendall(request)
     assert "connection closed: the node does not read its messages address=127.0.0.1" in arbiter.log()

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clusterd.reconfig.catchup import INTERVAL, PATIENCE, PIECE, QUORATE, ConfigCatchup, SendToPeer, TextReceived
+from clusterd.reconfig.catchup import INTERVAL, OFFER_DELAY, PIECE, QUORATE, ConfigCatchup, SendToPeer, TextReceived
 from tests.clusterd.memory import MemoryCluster, config_text
 
 NEW = bytes(range(256)) * 20
@@ -73,9 +73,9 @@ def test_a_node_requests_only_acceptable_versions() -> None:
 
 
 def test_a_member_without_quorum_offers_later() -> None:
-    """A member without quorum offers its configuration only after PATIENCE seconds."""
+    """A member without quorum offers its configuration only after OFFER_DELAY seconds."""
     assert offers_to_node_2(quorate=False) == []
-    assert len(offers_to_node_2(PATIENCE, quorate=False)) == 1
+    assert len(offers_to_node_2(OFFER_DELAY, quorate=False)) == 1
 
 
 def test_no_timer_is_set_while_all_nodes_are_in_the_ring() -> None:

@@ -68,7 +68,7 @@ def test_a_node_is_drained_when_its_interrupted_removal_is_completed() -> None:
     memory.run(2.0)  # nodes 1, 2 and 4 form a ring, which drops the removal and lists node 4 as a voter again
     assert not any(isinstance(event, ConfigApplied) for event in memory.hosts[1].events)
     memory.cut.clear()
-    memory.run(drain.PATIENCE / 2)
+    memory.run(drain.DRAIN_TIMEOUT / 2)
     assert any(isinstance(event, SelfRemoved) for event in memory.hosts[4].events)
 
 
@@ -86,4 +86,4 @@ def test_the_remaining_nodes_hold_the_data_alone(nodes: int) -> None:
         memory.kill(left + 1)
         memory.run(2.0)
         status = memory.hosts[1].node.replica.status()
-        assert (status.writable, status.kind, set(status.data_set)) == (True, "majority", set(range(1, left + 1)))
+        assert (status.writable, status.kind, set(status.voter_set)) == (True, "majority", set(range(1, left + 1)))

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from clusterd.reconfig.trial import (
-    DISK_PATIENCE,
+    DISK_TIMEOUT,
     PRESENT_TURN,
     PREVIOUS_TURN,
-    QUORUM_PATIENCE,
+    QUORUM_TIMEOUT,
     STEADY,
     ChangeKept,
     ProposeRollback,
@@ -169,7 +169,7 @@ def test_a_change_is_kept_only_after_all_disks_have_stored_it() -> None:
     """No member reports the change as kept while a working disk has not stored the confirmation."""
     ring = Ring()
     ring.slow = {2}
-    ring.run(STEADY + DISK_PATIENCE - 0.1)
+    ring.run(STEADY + DISK_TIMEOUT - 0.1)
     assert ring.seen == {1: [], 2: [], 3: []}
     assert ring.nodes[1].record.state is TrialState.AGREED
 
@@ -190,7 +190,7 @@ def test_failed_disks_hold_up_a_change_only_if_their_votes_are_needed(
 ) -> None:
     ring = Ring()
     ring.votes, ring.slow = dict(enumerate(votes, 1)), failed
-    ring.run(STEADY + DISK_PATIENCE + 0.1)
+    ring.run(STEADY + DISK_TIMEOUT + 0.1)
     assert ring.seen == {node: [ChangeKept()] * kept for node in (1, 2, 3)}
     assert ring.nodes[1].missing() == tuple(f"n{node} cannot write to its disk" for node in sorted(failed) if not kept)
     assert ring.nodes[1].waits_for_disk != kept
@@ -204,7 +204,7 @@ def test_a_member_that_had_an_older_text_before_must_store_it_too() -> None:
         trial.on_synchronized(dict.fromkeys((1, 2, 3), TrialState.NONE), frozenset({1, 3}), ring.now)
     ring.start_trials()
     ring.slow = {2}
-    ring.run(STEADY + DISK_PATIENCE - 0.1)
+    ring.run(STEADY + DISK_TIMEOUT - 0.1)
     assert ring.seen == {1: [], 2: [], 3: []}
 
 
@@ -241,13 +241,13 @@ def test_nodes_without_quorum_alternate_between_old_and_new_links() -> None:
 
 
 def test_a_membership_change_does_not_switch_links() -> None:
-    """A loss of quorum for less than QUORUM_PATIENCE seconds does not switch the links."""
+    """A loss of quorum for less than QUORUM_TIMEOUT seconds does not switch the links."""
     ring = Ring()
     ring.run(1.0)
     ring.form_ring(1, 2)
     ring.run(60.5)
     ring.nodes[1].on_verdict(False, ring.now)
-    ring.run(60.5 + QUORUM_PATIENCE / 2)
+    ring.run(60.5 + QUORUM_TIMEOUT / 2)
     ring.nodes[1].on_verdict(True, ring.now)
     ring.run(70.0)
     assert not any(isinstance(event, SwitchLinks) for event in ring.seen[1])

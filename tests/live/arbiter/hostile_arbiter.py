@@ -20,11 +20,11 @@ from clusterd.qnetd.identity import load_identity
 from clusterd.qnetd.state import StateDirectory
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import DEFAULT_PORT, Vote
-from quorum.device.wire import KINDS, SUPPORTED_MESSAGES, SUPPORTED_OPTIONS, Kind, Message, Tls, decode, encode
+from quorum.device.wire import KINDS, SUPPORTED_MESSAGES, SUPPORTED_OPTIONS, Message, MessageKind, Tls, decode, encode
 from transport.core import SilentLog
 from transport.ids import RingId
 
-_VOTE = encode(Message(Kind.VOTE_INFO, seq=1, vote=Vote.ACK, ring=RingId(999_999, 1)))
+_VOTE = encode(Message(MessageKind.VOTE_INFO, seq=1, vote=Vote.ACK, ring=RingId(999_999, 1)))
 ATTACKS: dict[str, Callable[[], Iterator[bytes]]] = {
     "garbage": lambda: iter([b"\xff" * 100_000]),
     "half a message": lambda: iter([_VOTE[:10]]),
@@ -43,12 +43,14 @@ def serve(client: socket.socket, context: ssl.SSLContext, attack: str) -> None:
             splitter.feed(data)
             while (frame := splitter.next_frame()) is not None:
                 message = decode(frame)
-                if message.kind == Kind.PREINIT:
-                    reply = Message(Kind.PREINIT_REPLY, seq=message.seq, tls=Tls.REQUIRED, certificate_required=True)
+                if message.kind == MessageKind.PREINIT:
+                    reply = Message(
+                        MessageKind.PREINIT_REPLY, seq=message.seq, tls=Tls.REQUIRED, certificate_required=True
+                    )
                     client.sendall(encode(reply))
-                elif message.kind == Kind.STARTTLS:
+                elif message.kind == MessageKind.STARTTLS:
                     client = context.wrap_socket(client, server_side=True)
-                elif message.kind == Kind.INIT:
+                elif message.kind == MessageKind.INIT:
                     node = message.node or 0
                     client.sendall(encode(accepted(message)))
                 else:
@@ -60,7 +62,7 @@ def serve(client: socket.socket, context: ssl.SSLContext, attack: str) -> None:
 
 def accepted(init: Message) -> Message:
     return Message(
-        Kind.INIT_REPLY,
+        MessageKind.INIT_REPLY,
         seq=init.seq,
         error=0,
         messages=SUPPORTED_MESSAGES,

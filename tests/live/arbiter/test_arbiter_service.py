@@ -12,7 +12,7 @@ import pytest
 from clusterd.admin.arbiter_enrollment import _receive, enroll
 from quorum.device.credentials import DeviceCredentials
 from quorum.device.types import Algorithm, TieBreaker
-from quorum.device.wire import Kind, ListedNode, ListType, Message, encode
+from quorum.device.wire import ListedNode, ListType, Message, MessageKind, encode
 from tests.clusterd.qnetd.conftest import RunningArbiter, arbiter, connect
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.processes import ROOT
@@ -53,18 +53,20 @@ def test_ten_clusters_need_little_memory(arbiter: RunningArbiter) -> None:
 def connect_node(port: int, cluster: str, credentials: DeviceCredentials, node: int) -> socket.socket:
     """Connect as a node of corosync."""
     connection = connect(port, credentials, cluster)
-    init = Message(Kind.INIT, seq=3, node=node, algorithm=Algorithm.FFSPLIT, heartbeat_ms=60000, ring=RING)
+    init = Message(MessageKind.INIT, seq=3, node=node, algorithm=Algorithm.FFSPLIT, heartbeat_ms=60000, ring=RING)
     init.tie_breaker = TieBreaker()
     connection.sendall(encode(init))
-    assert _receive(connection, Kind.INIT_REPLY).error == 0
+    assert _receive(connection, MessageKind.INIT_REPLY).error == 0
     return connection
 
 
 def report_ring(connection: socket.socket) -> None:
     """Report a configuration and a ring of two nodes."""
     nodes = ListedNode(1), ListedNode(2)
-    connection.sendall(encode(Message(Kind.NODE_LIST, seq=4, list_type=ListType.INITIAL_CONFIG, nodes=nodes)))
-    connection.sendall(encode(Message(Kind.NODE_LIST, seq=5, list_type=ListType.MEMBERSHIP, ring=RING, nodes=nodes)))
+    connection.sendall(encode(Message(MessageKind.NODE_LIST, seq=4, list_type=ListType.INITIAL_CONFIG, nodes=nodes)))
+    connection.sendall(
+        encode(Message(MessageKind.NODE_LIST, seq=5, list_type=ListType.MEMBERSHIP, ring=RING, nodes=nodes))
+    )
 
 
 def has_vote(cluster: dict[str, object]) -> bool:

@@ -34,11 +34,13 @@ from clusterd.client import ClientError
 from clusterd.admin.arbiter_enrollment import connect
 from quorum.device.credentials import DeviceCredentials
 from quorum.device.types import Algorithm, TieBreaker
-from quorum.device.wire import Kind, Message, encode
+from quorum.device.wire import MessageKind, Message, encode
 from transport.ids import RingId
 
 key = DeviceCredentials.decode(Path(sys.argv[2]).read_bytes())
-introduction = Message(Kind.INIT, seq=3, node=2, algorithm=Algorithm.FFSPLIT, heartbeat_ms=8000, ring=RingId(4, 2))
+introduction = Message(
+    MessageKind.INIT, seq=3, node=2, algorithm=Algorithm.FFSPLIT, heartbeat_ms=8000, ring=RingId(4, 2)
+)
 introduction.tie_breaker = TieBreaker()
 for _ in range(20):
     try:

@@ -17,7 +17,7 @@ import pytest
 
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote
-from quorum.device.wire import KINDS, Kind, Message, decode, encode
+from quorum.device.wire import KINDS, Message, MessageKind, decode, encode
 from tests.harness import corosync_peers
 from tests.harness.processes import DIE_WITH_US
 from tests.harness.waiting import wait_until
@@ -69,7 +69,7 @@ class QnetdDesk(Desk):
         connection = socket.create_connection(("127.0.0.1", self._port), timeout=10)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._open[client] = connection, FrameSplitter(KINDS)
-        self.send(client, Message(Kind.PREINIT, seq=1, cluster=self._cluster))
+        self.send(client, Message(MessageKind.PREINIT, seq=1, cluster=self._cluster))
 
     def send(self, client: int, *messages: Message) -> list[Message]:
         self._open[client][0].sendall(b"".join(map(encode, messages)))
@@ -81,7 +81,7 @@ class QnetdDesk(Desk):
         """Receive everything that has been sent to a client until now: the answer to its heartbeat comes last."""
         connection, splitter = self._open[client]
         number = next(self._numbers)
-        connection.sendall(encode(Message(Kind.ECHO_REQUEST, seq=number)))
+        connection.sendall(encode(Message(MessageKind.ECHO_REQUEST, seq=number)))
         while True:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
             received = connection.recv(65536)

@@ -26,7 +26,7 @@ from quorum.device.arbiter import Arbiter
 from quorum.device.disk import PROBE_AGAIN, PROBE_INTERVAL, WRITE_TIMEOUT
 from quorum.device.events import Close, ProbeDisk, SaveRecord, Send
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
-from quorum.device.wire import Kind, ListedNode, ListType, Message, decode, encode
+from quorum.device.wire import ListedNode, ListType, Message, MessageKind, decode, encode
 from tests.quorum.device.model_cluster import HEARTBEAT, LEASE, RING_TIME, AbstractCluster, Broken
 from tests.quorum.device.model_nodes import Connection, Node, Ring
 from tests.quorum.device.model_store import proven
@@ -130,7 +130,7 @@ class World(AbstractCluster):
         node.connection = connection = Connection(client, self.now)
         node.reported = None
         arbiter.on_connected(client, str(node.id), self.now)
-        hello = encode(Message(Kind.PREINIT, seq=1, cluster="c")) + encode(Message(Kind.STARTTLS, seq=2))
+        hello = encode(Message(MessageKind.PREINIT, seq=1, cluster="c")) + encode(Message(MessageKind.STARTTLS, seq=2))
         arbiter.receive(client, hello, self.now)
         self.run_events(arbiter)
         arbiter.on_secured(client, "c", self.now)
@@ -139,7 +139,7 @@ class World(AbstractCluster):
             node,
             connection,
             Message(
-                Kind.INIT,
+                MessageKind.INIT,
                 node=node.id,
                 algorithm=Algorithm.FFSPLIT,
                 heartbeat_ms=int(HEARTBEAT * 1000),
@@ -168,12 +168,12 @@ class World(AbstractCluster):
     def on_message(self, node: Node, connection: Connection, message: Message) -> None:
         if message.answer is not None:
             self.answers[node.id] = message.answer
-        if message.kind == Kind.VOTE_INFO:
-            self.send(connection, Message(Kind.VOTE_INFO_REPLY, seq=message.seq))
+        if message.kind == MessageKind.VOTE_INFO:
+            self.send(connection, Message(MessageKind.VOTE_INFO_REPLY, seq=message.seq))
         else:
             connection.answered = connection.sent.pop(message.seq or 0, connection.answered)
             node.good_at = max(node.good_at, connection.answered)
-        if message.kind == Kind.INIT_REPLY:
+        if message.kind == MessageKind.INIT_REPLY:
             if message.error:
                 self.disconnect(node)
             connection.running = not message.error
@@ -199,11 +199,13 @@ class World(AbstractCluster):
                 self.request(
                     node,
                     connection,
-                    Message(Kind.NODE_LIST, list_type=ListType.MEMBERSHIP, ring=ring.id, nodes=nodes, stores=stores),
+                    Message(
+                        MessageKind.NODE_LIST, list_type=ListType.MEMBERSHIP, ring=ring.id, nodes=nodes, stores=stores
+                    ),
                 )
         if self.now >= node.next_echo:
             node.next_echo = self.now + HEARTBEAT
-            self.request(node, connection, Message(Kind.ECHO_REQUEST))
+            self.request(node, connection, Message(MessageKind.ECHO_REQUEST))
 
     def has_ring_lease(self, node: Node, ring: Ring) -> bool:
         return all(self.now < node.beats.get(other, -inf) + LEASE for other in ring.members - {node.id})

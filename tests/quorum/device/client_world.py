@@ -11,8 +11,8 @@ from quorum.device.wire import (
     KINDS,
     SUPPORTED_MESSAGES,
     SUPPORTED_OPTIONS,
-    Kind,
     Message,
+    MessageKind,
     Tls,
     decode,
     encode,
@@ -34,11 +34,11 @@ def reply_to(message: Message, witness: bool = True) -> Message | None:
     """Return the reply of an arbiter that does not vote."""
     seq = message.seq
     match message.kind:
-        case Kind.PREINIT:
-            return Message(Kind.PREINIT_REPLY, seq=seq, tls=Tls.SUPPORTED, certificate_required=True)
-        case Kind.INIT:
+        case MessageKind.PREINIT:
+            return Message(MessageKind.PREINIT_REPLY, seq=seq, tls=Tls.SUPPORTED, certificate_required=True)
+        case MessageKind.INIT:
             return Message(
-                Kind.INIT_REPLY,
+                MessageKind.INIT_REPLY,
                 seq=seq,
                 error=0,
                 messages=SUPPORTED_MESSAGES,
@@ -48,16 +48,18 @@ def reply_to(message: Message, witness: bool = True) -> Message | None:
                 algorithms=tuple(Algorithm),
                 witness=WitnessOffer() if witness else None,
             )
-        case Kind.SET_OPTION:
+        case MessageKind.SET_OPTION:
             keep = message.keep_active_partition
             return Message(
-                Kind.SET_OPTION_REPLY, seq=seq, heartbeat_ms=message.heartbeat_ms, keep_active_partition=keep
+                MessageKind.SET_OPTION_REPLY, seq=seq, heartbeat_ms=message.heartbeat_ms, keep_active_partition=keep
             )
-        case Kind.ECHO_REQUEST:
-            return Message(Kind.ECHO_REPLY, seq=seq)
-        case Kind.NODE_LIST:
+        case MessageKind.ECHO_REQUEST:
+            return Message(MessageKind.ECHO_REPLY, seq=seq)
+        case MessageKind.NODE_LIST:
             ring = message.ring or RING
-            return Message(Kind.NODE_LIST_REPLY, seq=seq, list_type=message.list_type, ring=ring, vote=Vote.NO_CHANGE)
+            return Message(
+                MessageKind.NODE_LIST_REPLY, seq=seq, list_type=message.list_type, ring=ring, vote=Vote.NO_CHANGE
+            )
     return None
 
 
@@ -110,13 +112,13 @@ class ScriptedArbiter:
 
     def vote(self, vote: Vote, ring: RingId = RING, answer: WitnessAnswer | None = None) -> None:
         """Send an unsolicited vote."""
-        self.tell(Message(Kind.VOTE_INFO, seq=1, vote=vote, ring=ring, answer=answer))
+        self.tell(Message(MessageKind.VOTE_INFO, seq=1, vote=vote, ring=ring, answer=answer))
 
     def tell(self, message: Message) -> None:
         self.client.receive(encode(message), self.now)
         self._collect()
 
-    def kinds(self) -> list[Kind]:
+    def kinds(self) -> list[MessageKind]:
         """Return the kinds of the messages since the last call."""
         found = [message.kind for message in self.received]
         self.received.clear()

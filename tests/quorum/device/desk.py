@@ -13,10 +13,10 @@ from quorum.device.wire import (
     KINDS,
     SUPPORTED_MESSAGES,
     SUPPORTED_OPTIONS,
-    Kind,
     ListedNode,
     ListType,
     Message,
+    MessageKind,
     decode,
     encode,
 )
@@ -102,7 +102,7 @@ class Desk:
     def connect(self, client: int, certified: str = "test", cluster: str = "test") -> None:
         """Open a connection with TLS."""
         self.arbiter.on_connected(client, f"10.0.0.{client}:5", self.now)
-        self.send(client, Message(Kind.PREINIT, seq=1, cluster=cluster), Message(Kind.STARTTLS, seq=2))
+        self.send(client, Message(MessageKind.PREINIT, seq=1, cluster=cluster), Message(MessageKind.STARTTLS, seq=2))
         assert StartTls(client) in self.others
         self.others.remove(StartTls(client))
         self.arbiter.on_secured(client, certified, self.now)
@@ -137,7 +137,7 @@ class Node:
         self.ring = RingId(4, 1)
         desk.connect(self.client)
         fields = {"algorithm": Algorithm.FFSPLIT, "heartbeat_ms": 8000, "tie_breaker": TieBreaker(), **init}
-        message = Message(Kind.INIT, node=node, ring=self.ring, messages=SUPPORTED_MESSAGES, **fields)
+        message = Message(MessageKind.INIT, node=node, ring=self.ring, messages=SUPPORTED_MESSAGES, **fields)
         message.options = SUPPORTED_OPTIONS
         (self.init_reply,) = self.request(message)
 
@@ -155,7 +155,7 @@ class Node:
                 self.votes.append(message.vote)
             if message.answer is not None:
                 self.explanations.append(message.answer)
-            if message.kind == Kind.VOTE_INFO:
+            if message.kind == MessageKind.VOTE_INFO:
                 self.infos.append(message.seq or 0)
                 if self.answers:
                     self.confirm(self.infos[-1])
@@ -163,7 +163,7 @@ class Node:
 
     def confirm(self, info: int) -> None:
         """Answer a VOTE_INFO."""
-        self.read(self.desk.send(self.client, Message(Kind.VOTE_INFO_REPLY, seq=info)))
+        self.read(self.desk.send(self.client, Message(MessageKind.VOTE_INFO_REPLY, seq=info)))
 
     @property
     def vote(self) -> Vote | None:
@@ -172,10 +172,10 @@ class Node:
         return self.votes[-1] if self.votes else None
 
     def echo(self) -> None:
-        self.read(self.desk.send(self.client, Message(Kind.ECHO_REQUEST, seq=1)))
+        self.read(self.desk.send(self.client, Message(MessageKind.ECHO_REQUEST, seq=1)))
 
     def option(self, **fields: Any) -> list[Message]:
-        return self.request(Message(Kind.SET_OPTION, **fields))
+        return self.request(Message(MessageKind.SET_OPTION, **fields))
 
     def config(self, *nodes: NodeId, initial: bool = True, version: int = 1) -> Message:
         kind = ListType.INITIAL_CONFIG if initial else ListType.CHANGED_CONFIG
@@ -191,7 +191,7 @@ class Node:
         return self._list(ListType.QUORUM, nodes, quorate=True)
 
     def heuristics(self, passed: bool) -> Message:
-        return self.request(Message(Kind.HEURISTICS_CHANGE, heuristics=passed))[-1]
+        return self.request(Message(MessageKind.HEURISTICS_CHANGE, heuristics=passed))[-1]
 
     def leave(self) -> None:
         """Close the connection."""
@@ -200,8 +200,8 @@ class Node:
 
     def _list(self, kind: ListType, nodes: tuple[NodeId, ...], **fields: Any) -> Message:
         listed = tuple(map(ListedNode, nodes))
-        messages = self.request(Message(Kind.NODE_LIST, list_type=kind, nodes=listed, **fields))
-        return next(each for each in messages if each.kind in (Kind.NODE_LIST_REPLY, Kind.SERVER_ERROR))
+        messages = self.request(Message(MessageKind.NODE_LIST, list_type=kind, nodes=listed, **fields))
+        return next(each for each in messages if each.kind in (MessageKind.NODE_LIST_REPLY, MessageKind.SERVER_ERROR))
 
 
 class WitnessedNode(Node):

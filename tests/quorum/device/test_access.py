@@ -13,7 +13,7 @@ from quorum.device.events import Enroll, EnrollReply
 from quorum.device.extension import MAX_NODES
 from quorum.device.heartbeat import LONGEST, SHORTEST
 from quorum.device.types import WitnessOffer
-from quorum.device.wire import ErrorCode, Kind, Message, encode
+from quorum.device.wire import ErrorCode, Message, MessageKind, encode
 from tests.quorum.device.desk import Desk, Node, stores_of
 from tests.quorum.device.test_session import PREINIT, in_clear, init
 from transport.errors import WireError
@@ -56,7 +56,7 @@ def test_a_certificate_authorizes_a_new_one_only_for_its_own_cluster(certified: 
     """Otherwise, any cluster could get the key of another one without a token."""
     desk = Desk()
     desk.connect(1, certified)
-    desk.send(1, Message(Kind.ENROLL, seq=3, cluster=cluster, request=b"R"))
+    desk.send(1, Message(MessageKind.ENROLL, seq=3, cluster=cluster, request=b"R"))
     assert desk.others == [Enroll(1, cluster, False, b"", b"R")]
 
 
@@ -69,29 +69,31 @@ def test_no_certificate_does_not_match_an_empty_name() -> None:
 def test_clear_text_after_starttls_ends_the_connection() -> None:
     """It would otherwise be processed later, with the rights of the certificate."""
     desk = in_clear()
-    desk.send(1, PREINIT, Message(Kind.STARTTLS, seq=2))
+    desk.send(1, PREINIT, Message(MessageKind.STARTTLS, seq=2))
     assert desk.send(1, init()) == [] and 1 in desk.closed
 
 
 def test_a_message_behind_starttls_is_not_processed_after_the_handshake() -> None:
     """Anyone on the network could have appended it."""
     desk = in_clear()
-    desk.send(1, PREINIT, Message(Kind.STARTTLS, seq=2), init())
+    desk.send(1, PREINIT, Message(MessageKind.STARTTLS, seq=2), init())
     desk.arbiter.on_secured(1, "test", desk.now)
-    assert [reply.error for reply in desk.send(1, Message(Kind.ECHO_REQUEST, seq=4))] == [ErrorCode.INIT_REQUIRED]
+    assert [reply.error for reply in desk.send(1, Message(MessageKind.ECHO_REQUEST, seq=4))] == [
+        ErrorCode.INIT_REQUIRED
+    ]
 
 
 def test_an_enrollment_needs_a_name_and_a_request() -> None:
     desk = Desk()
     desk.connect(1)
-    assert desk.send(1, Message(Kind.ENROLL, seq=3))[0].error == ErrorCode.OPTION_MISSING
+    assert desk.send(1, Message(MessageKind.ENROLL, seq=3))[0].error == ErrorCode.OPTION_MISSING
     desk.arbiter.answer_enrollment(1, EnrollReply(1.5, b"C", b"A"), desk.now)
     assert desk.arbiter.next_event() is None and desk.others == []
 
 
 def test_a_connection_is_answered_until_it_ends_and_then_forgotten() -> None:
     node = Node(Desk(), 1)
-    assert node.request(Message(Kind.ECHO_REQUEST)) == [Message(Kind.ECHO_REPLY, seq=node.seq)]
+    assert node.request(Message(MessageKind.ECHO_REQUEST)) == [Message(MessageKind.ECHO_REPLY, seq=node.seq)]
     node.leave()
     assert node.desk.arbiter.status().connections == 0
 
@@ -139,9 +141,9 @@ def test_the_arbiter_asks_to_be_woken_for_a_silent_connection() -> None:
 @pytest.mark.parametrize(
     "fields",
     [
-        {"kind": Kind.NODE_LIST, "stores": stores_of(8, dict.fromkeys(TOO_MANY))},
-        {"kind": Kind.VOTE_INFO, "answer": WitnessAnswer(Reason.VOTED, WitnessRecord(holders=TOO_MANY))},
-        {"kind": Kind.SET_OPTION, "keep_active_partition": 2},
+        {"kind": MessageKind.NODE_LIST, "stores": stores_of(8, dict.fromkeys(TOO_MANY))},
+        {"kind": MessageKind.VOTE_INFO, "answer": WitnessAnswer(Reason.VOTED, WitnessRecord(holders=TOO_MANY))},
+        {"kind": MessageKind.SET_OPTION, "keep_active_partition": 2},
     ],
     ids=["stores", "holders", "flag"],
 )

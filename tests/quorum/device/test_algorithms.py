@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote
-from quorum.device.wire import ErrorCode, Kind, ListedNode, ListType, Message
+from quorum.device.wire import ErrorCode, ListedNode, ListType, Message, MessageKind
 from tests.quorum.device.desk import Desk, Node
 from transport.ids import NodeId, RingId
 
@@ -168,12 +168,12 @@ def test_ffsplit_refuses_lists_without_the_sender(nodes: tuple[NodeId, ...]) -> 
     node = Node(Desk(), 1)
     assert node.config(*nodes).error == ErrorCode.INVALID_CONFIG_LIST
     assert node.request(ring_report(nodes))[0].error == ErrorCode.INVALID_MEMBERSHIP_LIST
-    assert node.request(Message(Kind.ASK_FOR_VOTE))[0].error == ErrorCode.UNSUPPORTED_FOR_ALGORITHM
+    assert node.request(Message(MessageKind.ASK_FOR_VOTE))[0].error == ErrorCode.UNSUPPORTED_FOR_ALGORITHM
 
 
 def ring_report(nodes: tuple[NodeId, ...]) -> Message:
     listed = tuple(map(ListedNode, nodes))
-    return Message(Kind.NODE_LIST, list_type=ListType.MEMBERSHIP, ring=RingId(8, 1), nodes=listed)
+    return Message(MessageKind.NODE_LIST, list_type=ListType.MEMBERSHIP, ring=RingId(8, 1), nodes=listed)
 
 
 def test_lms_votes_for_all_nodes_of_one_ring() -> None:
@@ -233,7 +233,7 @@ def test_lms_refuses_a_newcomer(algorithm: Algorithm) -> None:
     nodes[2] = Node(nodes[1].desk, 2, algorithm=algorithm)
     nodes[2].config(1, 2)
     assert nodes[2].membership(16, 2).vote == NACK
-    asked = nodes[2].request(Message(Kind.ASK_FOR_VOTE))[0].vote
+    asked = nodes[2].request(Message(MessageKind.ASK_FOR_VOTE))[0].vote
     assert asked == (NACK if algorithm == Algorithm.LMS else LATER)
 
 
@@ -269,4 +269,4 @@ def test_the_algorithm_test_votes_for_all() -> None:
     nodes = nodes_of(2, algorithm=Algorithm.TEST)
     split(nodes, (1,), (2,))
     assert votes(nodes) == [ACK, ACK]
-    assert nodes[1].request(Message(Kind.ASK_FOR_VOTE))[0].vote == ACK
+    assert nodes[1].request(Message(MessageKind.ASK_FOR_VOTE))[0].vote == ACK

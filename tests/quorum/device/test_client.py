@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, VoteChanged
 from quorum.device.options import HeuristicsOptions
 from quorum.device.types import Vote
-from quorum.device.wire import ErrorCode, Kind, ListType, Message, Tls, encode
+from quorum.device.wire import ErrorCode, ListType, Message, MessageKind, Tls, encode
 from tests.quorum.device.client_world import HOLD, OPTIONS, RING, ScriptedArbiter, reply_to, stores_of
 from tests.transport.security.world import ListLog
 from transport.errors import Refused
@@ -46,7 +46,7 @@ def test_clear_text_does_not_become_a_part_of_the_first_secured_message() -> Non
     real = encode(introduction(witness=True))
     forged = encode(introduction(witness=False)) + struct.pack("!HH", 0x7FFF, len(real))  # hides what follows
     forged = forged[:2] + struct.pack("!I", len(forged) - 6 + len(real)) + forged[6:]
-    greeting = reply_to(Message(Kind.PREINIT, seq=1))
+    greeting = reply_to(Message(MessageKind.PREINIT, seq=1))
     assert greeting is not None
     world.client.receive(encode(greeting) + forged, world.now)
     world.client.on_secured(world.now)
@@ -56,7 +56,7 @@ def test_clear_text_does_not_become_a_part_of_the_first_secured_message() -> Non
 
 def introduction(witness: bool) -> Message:
     """Return the reply to the client's first INIT."""
-    reply = reply_to(Message(Kind.INIT, seq=3), witness)
+    reply = reply_to(Message(MessageKind.INIT, seq=3), witness)
     assert reply is not None
     return reply
 
@@ -66,10 +66,16 @@ def test_the_first_reports(witness: bool) -> None:
     """The configuration directly follows the introduction, because corosync-qnetd 3.0.3 crashes without it. Only a
     witness receives the state of the stores."""
     world = connected(witness)
-    lists = [message for message in world.received if message.kind == Kind.NODE_LIST]
+    lists = [message for message in world.received if message.kind == MessageKind.NODE_LIST]
     assert [message.list_type for message in lists] == [ListType.INITIAL_CONFIG, ListType.MEMBERSHIP, ListType.QUORUM]
     assert lists[1].stores == (stores_of(RING, 1, 2) if witness else None)
-    assert world.kinds()[:5] == [Kind.PREINIT, Kind.STARTTLS, Kind.INIT, Kind.SET_OPTION, Kind.NODE_LIST]
+    assert world.kinds()[:5] == [
+        MessageKind.PREINIT,
+        MessageKind.STARTTLS,
+        MessageKind.INIT,
+        MessageKind.SET_OPTION,
+        MessageKind.NODE_LIST,
+    ]
 
 
 @pytest.mark.parametrize(("witness", "reported"), [(True, False), (False, True)])
@@ -90,10 +96,10 @@ def test_a_witness_gets_the_members_only_with_their_stores() -> None:
     world.kinds()
     world.client.set_membership(NEXT, [1], None, world.now)
     world.run(0.1)
-    assert Kind.NODE_LIST not in world.kinds()
+    assert MessageKind.NODE_LIST not in world.kinds()
     world.client.set_membership(NEXT, [1], stores_of(NEXT, 1), world.now)
     world.run(0.1)
-    assert Kind.NODE_LIST in world.kinds()
+    assert MessageKind.NODE_LIST in world.kinds()
 
 
 def test_a_vote_ends_before_the_arbiter_considers_the_node_lost() -> None:
@@ -133,7 +139,7 @@ def test_a_refusal_takes_effect_before_the_reply() -> None:
     world.vote(Vote.NACK)
     vote, reply = world.events
     assert isinstance(vote, VoteChanged) and not vote.cast and vote.broken
-    assert isinstance(reply, Send) and world.kinds()[-1] == Kind.VOTE_INFO_REPLY
+    assert isinstance(reply, Send) and world.kinds()[-1] == MessageKind.VOTE_INFO_REPLY
 
 
 def test_a_vote_that_is_reconsidered_is_not_renewed() -> None:
@@ -220,7 +226,7 @@ def test_an_arbiter_that_never_answers_heartbeats_is_logged_once() -> None:
     world.run(5.0)
     first = len(log.lines)
     for _ in range(50):
-        world.tell(Message(Kind.PREINIT_REPLY, seq=1, tls=Tls.SUPPORTED, certificate_required=True))
+        world.tell(Message(MessageKind.PREINIT_REPLY, seq=1, tls=Tls.SUPPORTED, certificate_required=True))
         while world.client.status().state != "connected":
             world.run(0.01)
     assert len(log.lines) == first + 1 and "unexpected message" in log.lines[-1]
@@ -245,7 +251,7 @@ def test_an_endless_message_ends_the_connection() -> None:
 def test_any_error_leads_to_another_attempt(code: int) -> None:
     """The real client exits after most errors. This one tries again, and its status has the reason."""
     world = connected()
-    world.tell(Message(Kind.SERVER_ERROR, error=code))
+    world.tell(Message(MessageKind.SERVER_ERROR, error=code))
     status = world.client.status()
     assert status.state == "refused" and status.reason
     world.run(12.0)
@@ -258,7 +264,7 @@ def test_a_connection_that_ends_during_the_introduction_is_a_refusal() -> None:
     world.answers = False
     world.start()
     world.client.on_connected(world.now)
-    world.tell(Message(Kind.PREINIT_REPLY, seq=1, tls=Tls.SUPPORTED, certificate_required=True))
+    world.tell(Message(MessageKind.PREINIT_REPLY, seq=1, tls=Tls.SUPPORTED, certificate_required=True))
     world.client.on_disconnected("it closed the connection", world.now)
     assert world.client.status().state == "refused" and "certificate" in world.client.status().reason
 
@@ -329,7 +335,7 @@ def test_heuristics_run_before_the_members_are_reported() -> None:
     assert world.last(RunHeuristics) == RunHeuristics(5.0)
     world.client.on_heuristics(False, world.now)
     world.run(0.0)
-    assert world.received[-1].kind == Kind.HEURISTICS_CHANGE
+    assert world.received[-1].kind == MessageKind.HEURISTICS_CHANGE
 
 
 def test_leaving_releases_the_vote() -> None:
@@ -373,8 +379,10 @@ def test_other_settings_need_a_new_connection() -> None:
     assert world.last(Connect) == Connect(replace(OPTIONS, host="other"))
 
 
-@pytest.mark.parametrize("kind", [Kind.VOTE_INFO, Kind.NODE_LIST_REPLY, Kind.HEURISTICS_CHANGE_REPLY])
-def test_a_flood_of_votes_ends_the_connection(kind: Kind) -> None:
+@pytest.mark.parametrize(
+    "kind", [MessageKind.VOTE_INFO, MessageKind.NODE_LIST_REPLY, MessageKind.HEURISTICS_CHANGE_REPLY]
+)
+def test_a_flood_of_votes_ends_the_connection(kind: MessageKind) -> None:
     """An arbiter that changes its vote all the time must not occupy the ring."""
     world = connected()
     for vote in (Vote.ACK, Vote.NACK) * 1000:
@@ -383,8 +391,8 @@ def test_a_flood_of_votes_ends_the_connection(kind: Kind) -> None:
     assert "too many messages" in world.client.status().reason
 
 
-@given(st.lists(st.binary(max_size=80) | st.sampled_from(Kind)))
-def test_nothing_from_the_arbiter_raises(parts: list[bytes | Kind]) -> None:
+@given(st.lists(st.binary(max_size=80) | st.sampled_from(MessageKind)))
+def test_nothing_from_the_arbiter_raises(parts: list[bytes | MessageKind]) -> None:
     world = connected()
     for part in parts:
         data = part if isinstance(part, bytes) else encode(Message(part, seq=3, vote=Vote.ACK, ring=NEXT, error=0))

@@ -10,14 +10,14 @@ from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Vote
 from quorum.device.frames import encode_frame
 from quorum.device.heartbeat import Heartbeat
 from quorum.device.options import HeuristicsOptions
-from quorum.device.types import PATIENCE, Vote
-from quorum.device.wire import ErrorCode, Kind, ListType, Message, NodeState, Tls, encode
+from quorum.device.types import SILENT_HEARTBEATS, Vote
+from quorum.device.wire import ErrorCode, ListType, Message, MessageKind, NodeState, Tls, encode
 from tests.quorum.device.client_world import HOLD, OPTIONS, RING, ScriptedArbiter, stores_of
 from tests.quorum.device.test_client import NEXT, connected, introduction
 from transport.witness import Reason, WitnessAnswer
 
-GREETING = Message(Kind.PREINIT_REPLY, seq=1, tls=Tls.SUPPORTED, certificate_required=True)
-ACK = Message(Kind.VOTE_INFO, seq=1, vote=Vote.ACK, ring=RING)
+GREETING = Message(MessageKind.PREINIT_REPLY, seq=1, tls=Tls.SUPPORTED, certificate_required=True)
+ACK = Message(MessageKind.VOTE_INFO, seq=1, vote=Vote.ACK, ring=RING)
 
 
 def voted() -> ScriptedArbiter:
@@ -33,8 +33,8 @@ def measured(*round_trips: float) -> Heartbeat:
     """Return a connection that began with a heartbeat of four seconds, and has measured these round trips since."""
     heartbeat = Heartbeat(0.0, [0.9])
     for seq, round_trip in enumerate(round_trips):
-        heartbeat.on_sent(Kind.ECHO_REQUEST, seq, 10.0 * seq)
-        heartbeat.on_reply(Kind.ECHO_REPLY, seq, 10.0 * seq + round_trip)
+        heartbeat.on_sent(MessageKind.ECHO_REQUEST, seq, 10.0 * seq)
+        heartbeat.on_reply(MessageKind.ECHO_REPLY, seq, 10.0 * seq + round_trip)
     return heartbeat
 
 
@@ -50,7 +50,7 @@ def test_a_vote_counts_from_the_request_and_not_from_its_late_reply() -> None:
     assert not world.casts
 
 
-@pytest.mark.parametrize("message", [ACK, Message(Kind.ECHO_REPLY, seq=999)], ids=["vote", "unknown number"])
+@pytest.mark.parametrize("message", [ACK, Message(MessageKind.ECHO_REPLY, seq=999)], ids=["vote", "unknown number"])
 def test_a_message_that_answers_no_request_does_not_renew_the_vote(message: Message) -> None:
     """It does not prove that the arbiter still receives this node's messages."""
     world = voted()
@@ -66,7 +66,7 @@ def test_a_longer_heartbeat_needs_the_confirmation_of_that_interval() -> None:
     world.delay = 0.8
     while not any(message.heartbeat_ms == 4000 for message in world.received):
         world.run(0.1)
-    world.tell(Message(Kind.SET_OPTION_REPLY, seq=0, heartbeat_ms=1000))
+    world.tell(Message(MessageKind.SET_OPTION_REPLY, seq=0, heartbeat_ms=1000))
     assert world.client.status().heartbeat == 1.0
 
 
@@ -74,7 +74,7 @@ def test_a_shorter_heartbeat_applies_before_it_is_requested() -> None:
     """The arbiter uses it as soon as the request arrives, even if its confirmation is lost."""
     heartbeat = measured(*[0.01] * 5)
     assert heartbeat.next_interval() == 1.0
-    assert heartbeat.valid_until < heartbeat.answered + PATIENCE
+    assert heartbeat.valid_until < heartbeat.answered + SILENT_HEARTBEATS
     heartbeat.on_confirmed(4.0)
     assert (heartbeat.interval, heartbeat.next_interval()) == (1.0, 0.0)
 
@@ -90,7 +90,7 @@ def test_the_arbiter_learns_a_new_token_timeout() -> None:
     world.client.set_options(OPTIONS, HOLD + 5, world.now)
     world.run(0.1)
     announced = [(message.heartbeat_ms, message.witness.hold) for message in world.received if message.witness]
-    assert announced == [(1000, PATIENCE + HOLD + 5)]
+    assert announced == [(1000, SILENT_HEARTBEATS + HOLD + 5)]
 
 
 def test_the_stores_of_the_previous_ring_are_not_reported() -> None:

@@ -12,7 +12,7 @@ from quorum.device.events import SaveRecord
 from quorum.device.grants import GrantedVote
 from quorum.device.records import SAVE_AGAIN, ClusterRecord
 from quorum.device.types import Vote, WitnessOffer
-from quorum.device.wire import Kind, Message
+from quorum.device.wire import Message, MessageKind
 from quorum.device.witness import judge
 from tests.quorum.device.desk import ORIGIN, Desk, WitnessedNode, recorded, stores_of
 from tests.quorum.device.test_witnessed import nodes_of, record_of, ring
@@ -112,13 +112,13 @@ def test_the_confirmation_of_a_vote_does_not_end_it() -> None:
 def test_a_reply_that_changes_no_vote_leaves_the_last_one_in_force() -> None:
     node, _ = rivals()
     node.quorum(1, 2)
-    assert node.request(Message(Kind.ASK_FOR_VOTE))[-1].vote == ACK
+    assert node.request(Message(MessageKind.ASK_FOR_VOTE))[-1].vote == ACK
 
 
 def test_a_released_vote_counts_until_the_other_members_know() -> None:
     node, rival = rivals()
     node.option(heartbeat_ms=2000, witness=WitnessOffer(1, 4.0))
-    node.request(Message(Kind.ECHO_REQUEST, release=True))
+    node.request(Message(MessageKind.ECHO_REQUEST, release=True))
     assert seconds_until_vote(rival, node) == 4.0 - 1.5 * 2
 
 
@@ -170,7 +170,7 @@ def test_stores_that_are_not_those_of_the_reported_ring_get_no_vote(seq: int, ho
 def test_a_node_that_asks_gets_no_vote_of_its_previous_ring(stores: Stores | None) -> None:
     node = nodes_of()[2]
     node.membership(12, 2, stores=stores)
-    assert node.request(Message(Kind.ASK_FOR_VOTE))[-1].vote == WAIT
+    assert node.request(Message(MessageKind.ASK_FOR_VOTE))[-1].vote == WAIT
 
 
 def test_a_delay_is_explained_with_its_length_and_the_record() -> None:
@@ -306,7 +306,7 @@ def test_a_queued_recovery_ends_with_the_connection_of_its_node() -> None:
 def test_a_queued_recovery_is_written_after_the_earlier_write() -> None:
     node = queued_recovery()[1]
     node.desk.save(node.desk.others.pop())
-    (receipt,) = [each.answer for each in node.read() if each.kind == Kind.NODE_LIST_REPLY]
+    (receipt,) = [each.answer for each in node.read() if each.kind == MessageKind.NODE_LIST_REPLY]
     assert receipt == recorded(Reason.WAITING, RECOVERY.record)
 
 

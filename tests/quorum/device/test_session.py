@@ -12,16 +12,16 @@ from quorum.device.events import Enroll, EnrollReply, StartTls
 from quorum.device.frames import encode_frame
 from quorum.device.session import BURST
 from quorum.device.types import Algorithm, TieBreaker, TieMode, WitnessOffer
-from quorum.device.wire import ErrorCode, Kind, ListType, Message, Tls, encode
+from quorum.device.wire import ErrorCode, ListType, Message, MessageKind, Tls, encode
 from tests.quorum.device.desk import Desk, Lines, Node, WitnessedNode
 from transport.ids import RingId
 
-PREINIT = Message(Kind.PREINIT, seq=1, cluster="test")
+PREINIT = Message(MessageKind.PREINIT, seq=1, cluster="test")
 
 
 def init(**fields: Any) -> Message:
     values = {"node": 1, "ring": RingId(4, 1), "heartbeat_ms": 8000, "tie_breaker": TieBreaker(), "algorithm": 1}
-    return Message(Kind.INIT, seq=3, **{**values, **fields})
+    return Message(MessageKind.INIT, seq=3, **{**values, **fields})
 
 
 def in_clear() -> Desk:
@@ -37,7 +37,7 @@ def test_the_preinit_reply_requires_tls() -> None:
 
 def test_the_bytes_behind_starttls_are_returned() -> None:
     desk = in_clear()
-    desk.arbiter.receive(1, encode(PREINIT) + encode(Message(Kind.STARTTLS, seq=2)) + b"hello", desk.now)
+    desk.arbiter.receive(1, encode(PREINIT) + encode(Message(MessageKind.STARTTLS, seq=2)) + b"hello", desk.now)
     desk.pump()
     assert desk.others == [StartTls(1, b"hello")]
 
@@ -45,17 +45,17 @@ def test_the_bytes_behind_starttls_are_returned() -> None:
 @pytest.mark.parametrize(
     ("messages", "error"),
     [
-        ([Message(Kind.STARTTLS, seq=2)], ErrorCode.PREINIT_REQUIRED),
-        ([Message(Kind.PREINIT, seq=2)], ErrorCode.OPTION_MISSING),
+        ([Message(MessageKind.STARTTLS, seq=2)], ErrorCode.PREINIT_REQUIRED),
+        ([Message(MessageKind.PREINIT, seq=2)], ErrorCode.OPTION_MISSING),
         ([PREINIT, init()], ErrorCode.TLS_REQUIRED),
-        ([PREINIT, Message(Kind.ECHO_REQUEST, seq=2)], ErrorCode.TLS_REQUIRED),
-        ([PREINIT, Message(Kind.ENROLL, seq=2)], ErrorCode.TLS_REQUIRED),
-        ([Message(Kind.VOTE_INFO, seq=2)], ErrorCode.UNEXPECTED_MESSAGE),
+        ([PREINIT, Message(MessageKind.ECHO_REQUEST, seq=2)], ErrorCode.TLS_REQUIRED),
+        ([PREINIT, Message(MessageKind.ENROLL, seq=2)], ErrorCode.TLS_REQUIRED),
+        ([Message(MessageKind.VOTE_INFO, seq=2)], ErrorCode.UNEXPECTED_MESSAGE),
     ],
 )
 def test_errors_before_tls(messages: list[Message], error: ErrorCode) -> None:
     reply = in_clear().send(1, *messages)[-1]
-    assert (reply.kind, reply.error) == (Kind.SERVER_ERROR, error)
+    assert (reply.kind, reply.error) == (MessageKind.SERVER_ERROR, error)
 
 
 @pytest.mark.parametrize(
@@ -63,9 +63,9 @@ def test_errors_before_tls(messages: list[Message], error: ErrorCode) -> None:
     [
         (encode_frame(18, b"x"), ErrorCode.UNSUPPORTED_MESSAGE),
         (encode_frame(18, b""), ErrorCode.UNSUPPORTED_MESSAGE),
-        (encode_frame(Kind.INIT, bytes(32763)), ErrorCode.MESSAGE_TOO_LONG),
-        (encode_frame(Kind.INIT, bytes(32762)), ErrorCode.DECODING),
-        (encode_frame(Kind.PREINIT, b""), ErrorCode.DECODING),
+        (encode_frame(MessageKind.INIT, bytes(32763)), ErrorCode.MESSAGE_TOO_LONG),
+        (encode_frame(MessageKind.INIT, bytes(32762)), ErrorCode.DECODING),
+        (encode_frame(MessageKind.PREINIT, b""), ErrorCode.DECODING),
     ],
 )
 def test_invalid_frames_get_an_error(data: bytes, error: ErrorCode) -> None:
@@ -101,7 +101,7 @@ def test_an_invalid_or_conflicting_init_is_refused(fields: dict[str, Any], error
     Node(desk, 9)
     desk.connect(1)
     (reply,) = desk.send(1, init(**fields))
-    assert (reply.kind, reply.seq, reply.error) == (Kind.INIT_REPLY, 3, error)
+    assert (reply.kind, reply.seq, reply.error) == (MessageKind.INIT_REPLY, 3, error)
     assert (reply.max_request, reply.algorithms, reply.witness is None) == (
         32768,
         (0, 1, 2, 3),
@@ -129,18 +129,18 @@ def test_the_case_of_the_name_does_not_matter() -> None:
 @pytest.mark.parametrize(
     ("message", "error"),
     [
-        (Message(Kind.STARTTLS), ErrorCode.UNEXPECTED_MESSAGE),
-        (Message(Kind.NODE_LIST), ErrorCode.OPTION_MISSING),
-        (Message(Kind.NODE_LIST, list_type=ListType.MEMBERSHIP), ErrorCode.OPTION_MISSING),
-        (Message(Kind.NODE_LIST, list_type=ListType.QUORUM), ErrorCode.OPTION_MISSING),
-        (Message(Kind.HEURISTICS_CHANGE), ErrorCode.OPTION_MISSING),
-        (Message(Kind.SET_OPTION, heartbeat_ms=1), ErrorCode.INVALID_HEARTBEAT),
+        (Message(MessageKind.STARTTLS), ErrorCode.UNEXPECTED_MESSAGE),
+        (Message(MessageKind.NODE_LIST), ErrorCode.OPTION_MISSING),
+        (Message(MessageKind.NODE_LIST, list_type=ListType.MEMBERSHIP), ErrorCode.OPTION_MISSING),
+        (Message(MessageKind.NODE_LIST, list_type=ListType.QUORUM), ErrorCode.OPTION_MISSING),
+        (Message(MessageKind.HEURISTICS_CHANGE), ErrorCode.OPTION_MISSING),
+        (Message(MessageKind.SET_OPTION, heartbeat_ms=1), ErrorCode.INVALID_HEARTBEAT),
     ],
 )
 def test_errors_after_init(message: Message, error: ErrorCode) -> None:
     node = Node(Desk(), 1)
     (reply,) = node.request(message)
-    assert (reply.kind, reply.seq, reply.error) == (Kind.SERVER_ERROR, node.seq, error)
+    assert (reply.kind, reply.seq, reply.error) == (MessageKind.SERVER_ERROR, node.seq, error)
 
 
 def test_a_connection_belongs_to_one_node() -> None:
@@ -157,7 +157,7 @@ def test_a_connection_belongs_to_one_node() -> None:
 def test_requests_before_init_are_refused() -> None:
     desk = Desk()
     desk.connect(1)
-    assert desk.send(1, Message(Kind.ECHO_REQUEST, seq=1))[0].error == ErrorCode.INIT_REQUIRED
+    assert desk.send(1, Message(MessageKind.ECHO_REQUEST, seq=1))[0].error == ErrorCode.INIT_REQUIRED
 
 
 def test_the_reply_contains_the_requested_options() -> None:
@@ -182,7 +182,7 @@ def test_messages_that_waited_during_a_pause_do_not_count() -> None:
     desk = Desk()
     Node(desk, 1)
     desk.now += 20
-    assert desk.send(1, Message(Kind.ECHO_REQUEST, seq=1)) == []
+    assert desk.send(1, Message(MessageKind.ECHO_REQUEST, seq=1)) == []
     assert desk.closed == {1: "no message for too long"}
 
 
@@ -195,8 +195,8 @@ def test_half_a_message_does_not_keep_a_connection_open() -> None:
     assert 1 in desk.closed
 
 
-@pytest.mark.parametrize("kind", [Kind.ASK_FOR_VOTE, Kind.ECHO_REQUEST])
-def test_a_node_that_sends_too_much_is_disconnected(kind: Kind) -> None:
+@pytest.mark.parametrize("kind", [MessageKind.ASK_FOR_VOTE, MessageKind.ECHO_REQUEST])
+def test_a_node_that_sends_too_much_is_disconnected(kind: MessageKind) -> None:
     """Cheap messages count too, because a flood of them would delay the votes of other clusters."""
     desk = Desk()
     desk.connect(1)
@@ -239,23 +239,23 @@ def test_a_host_without_a_certificate_can_only_enroll() -> None:
     """A host without a certificate may only ask for one."""
     desk = Desk()
     desk.connect(1, certified="")
-    request = Message(Kind.ENROLL, seq=3, cluster="lab", token=b"T", request=b"R")
+    request = Message(MessageKind.ENROLL, seq=3, cluster="lab", token=b"T", request=b"R")
     desk.send(1, request)
     assert desk.others == [Enroll(1, "lab", False, b"T", b"R")]
     assert desk.send(1, request)[0].error == ErrorCode.UNEXPECTED_MESSAGE  # the first one is not answered yet
     desk.arbiter.answer_enrollment(1, EnrollReply(1.5, b"C", b"A"), desk.now)
     desk.pump()
-    assert desk.take(1) == [Message(Kind.ENROLL_REPLY, seq=3, certificate=b"C", authority=b"A", clock_ms=1500)]
+    assert desk.take(1) == [Message(MessageKind.ENROLL_REPLY, seq=3, certificate=b"C", authority=b"A", clock_ms=1500)]
 
 
 def test_a_refused_enrollment_returns_the_reason() -> None:
     desk = Desk()
     desk.connect(1)
-    desk.send(1, Message(Kind.ENROLL, seq=3, cluster="test", request=b"R"))
+    desk.send(1, Message(MessageKind.ENROLL, seq=3, cluster="test", request=b"R"))
     assert desk.others == [Enroll(1, "test", True, b"", b"R")]
     desk.arbiter.answer_enrollment(1, EnrollReply(1.5, refusal="no"), desk.now)
     desk.pump()
-    assert desk.take(1) == [Message(Kind.ENROLL_REPLY, seq=3, refusal="no", clock_ms=1500)]
+    assert desk.take(1) == [Message(MessageKind.ENROLL_REPLY, seq=3, refusal="no", clock_ms=1500)]
 
 
 def test_each_connection_is_reported_once() -> None:
@@ -275,9 +275,12 @@ def test_no_flood_costs_much_time() -> None:
     for node in nodes:
         node.join(8, proofs, 64)
     started = process_time()
-    for message in (Message(Kind.VOTE_INFO_REPLY, seq=1), Message(Kind.ECHO_REQUEST, seq=1, release=True)):
+    for message in (
+        Message(MessageKind.VOTE_INFO_REPLY, seq=1),
+        Message(MessageKind.ECHO_REQUEST, seq=1, release=True),
+    ):
         desk.arbiter.receive(1, encode(message) * 4000, desk.now)
-    desk.arbiter.receive(1, encode(Message(Kind.SET_OPTION, seq=1)) * 4000, desk.now)
+    desk.arbiter.receive(1, encode(Message(MessageKind.SET_OPTION, seq=1)) * 4000, desk.now)
     desk.pump()
     assert 1 in desk.closed
     assert process_time() - started < 5.0
@@ -292,7 +295,7 @@ def test_one_cluster_cannot_occupy_the_arbiter() -> None:
         node.config(*listed)
         node.membership(8, *listed)
     for node in nodes:
-        message = Message(Kind.HEURISTICS_CHANGE, seq=1, heuristics=True)
+        message = Message(MessageKind.HEURISTICS_CHANGE, seq=1, heuristics=True)
         desk.arbiter.receive(node.client, encode(message) * (BURST - 10), desk.now)
     desk.pump()
     assert len(desk.closed) > 2
@@ -305,6 +308,6 @@ def test_a_heartbeat_does_not_examine_all_connections() -> None:
         desk.send(client, init())
     started = process_time()
     for client in range(1, MAX_CONNECTIONS + 1):
-        desk.send(client, Message(Kind.ECHO_REQUEST, seq=1))
+        desk.send(client, Message(MessageKind.ECHO_REQUEST, seq=1))
         desk.arbiter.next_timeout()
     assert process_time() - started < 0.8

@@ -9,7 +9,7 @@ import pytest
 from quorum.device.events import SaveRecord
 from quorum.device.records import ClusterRecord
 from quorum.device.types import Algorithm, TieBreaker, TieMode, Vote, WitnessOffer
-from quorum.device.wire import ErrorCode, Kind, ListedNode, ListType, Message
+from quorum.device.wire import ErrorCode, ListedNode, ListType, Message, MessageKind
 from tests.quorum.device.desk import ORIGIN, Desk, Lines, WitnessedNode, recorded, stores_of
 from transport.errors import WireError
 from transport.ids import NodeId, RingId
@@ -203,7 +203,7 @@ def test_a_released_vote_can_be_given_at_once(release: bool) -> None:
     node, other = WitnessedNode(desk, 1), WitnessedNode(desk, 2)
     assert node.join(8, {1: (0, 4)}, 1).vote == ACK
     assert other.join(8, {2: (0, 4)}, 1).vote == NACK
-    node.request(Message(Kind.ECHO_REQUEST, release=release or None))
+    node.request(Message(MessageKind.ECHO_REQUEST, release=release or None))
     node.leave()
     assert other.vote == (ACK if release else NACK)
 
@@ -213,7 +213,7 @@ def test_a_node_that_returns_to_its_ring_counts_the_vote_again() -> None:
     desk = Desk()
     node, other = WitnessedNode(desk, 1), WitnessedNode(desk, 2)
     node.join(8, {1: (0, 4)}, 1)
-    node.request(Message(Kind.ECHO_REQUEST, release=True))
+    node.request(Message(MessageKind.ECHO_REQUEST, release=True))
     node.leave()
     node = WitnessedNode(desk, 1)
     assert node.join(8, {1: (0, 4)}, 1).vote == ACK
@@ -226,7 +226,7 @@ def test_a_node_that_returns_to_its_ring_counts_the_vote_again() -> None:
 def test_the_survivor_of_a_clean_leave_need_not_wait() -> None:
     """Node 1 has released its vote, and its connection is still open."""
     nodes = nodes_of()
-    nodes[1].request(Message(Kind.ECHO_REQUEST, release=True))
+    nodes[1].request(Message(MessageKind.ECHO_REQUEST, release=True))
     nodes[2].join(12, {2: (0, 8)})
     assert nodes[2].vote == ACK
 
@@ -254,13 +254,13 @@ def test_a_recovery_is_confirmed_once_it_is_on_disk() -> None:
     assert node.join(40, {1: (1, 39)}).vote == WAIT  # node 2 may still be alive and count its vote
     desk.pass_time(2.0, node)
     assert node.vote == ACK
-    (late,) = [each.answer for each in desk.send(1, report) if each.kind == Kind.NODE_LIST_REPLY]
+    (late,) = [each.answer for each in desk.send(1, report) if each.kind == MessageKind.NODE_LIST_REPLY]
     assert late is not None and late.record == record_of(desk) == WitnessRecord(1, ring(40), (1,))
 
 
 def _membership(node: WitnessedNode, seq: int, recovery: RecoveryClaim) -> Message:
     return Message(
-        Kind.NODE_LIST,
+        MessageKind.NODE_LIST,
         list_type=ListType.MEMBERSHIP,
         ring=RingId(seq, node.node),
         nodes=(ListedNode(node.node),),

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import TieBreaker, WitnessOffer
-from quorum.device.wire import KINDS, Kind, Message, decode, encode
+from quorum.device.wire import KINDS, Message, MessageKind, decode, encode
 from tests.sim.arbiter.machine import ArbiterMachine
 from tests.sim.arbiter.qnetd import ExtensionFilter
 from tests.sim.arbiter.setup import DEFAULT
@@ -17,7 +17,7 @@ from tests.sim.clock import Clock
 from tests.sim.trace import Trace
 from transport.ids import RingId
 
-GREETING = encode(Message(Kind.PREINIT, seq=1, cluster="sim"))
+GREETING = encode(Message(MessageKind.PREINIT, seq=1, cluster="sim"))
 
 
 class Line:
@@ -104,7 +104,7 @@ def test_a_connection_needs_both_directions(direction: str) -> None:
 def test_a_corosync_qnetd_does_not_see_the_extension() -> None:
     """Without its fields, the core treats the node as a corosync-qdevice."""
     message = Message(
-        Kind.INIT,
+        MessageKind.INIT,
         seq=3,
         node=1,
         algorithm=1,

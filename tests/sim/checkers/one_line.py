@@ -28,7 +28,7 @@ def check(history: History) -> int:
             raise Violation(at, "Q5", f"epoch {newer} acknowledged writes and does not descend from {older}")
     for ring in line:
         epoch = history.epochs[ring]
-        lists = [dict(votes) for votes in history.data_sets.get(epoch.data_set, ())]
+        lists = [dict(votes) for votes in history.voter_sets.get(epoch.voter_set, ())]
         half = epoch.kind is EpochKind.WITNESSED
         if lists and not any(
             2 * sum(votes.get(n, 0) for n in epoch.holders) + half > sum(votes.values()) for votes in lists

@@ -15,7 +15,7 @@ from transport.ids import NO_RING
 def test_a_minority_epoch_that_claims_a_majority_is_caught() -> None:
     """An epoch is a majority epoch only if a majority held the state when it opened."""
     history = history_of()
-    history.data_sets = {1: {tuple(VOTES.items())}}
+    history.voter_sets = {1: {tuple(VOTES.items())}}
     history.durable = [Acknowledgement(1.0, ident(1), 1, (1, 2), VOTES, RINGS[0])]
     history.epochs[RINGS[0]] = EpochRecord(RINGS[0], NO_RING, 1, 1, EpochKind.MAJORITY, 0, (1, 2))
     assert one_line.check(history) == 1

@@ -143,9 +143,9 @@ class Queries:
         """Return True if the node was informed of its removal."""
         return any(notice.node == node for notice in self.stage.recorder.log.notices)
 
-    def data_set(self, node: NodeId) -> set[NodeId]:
+    def voter_set(self, node: NodeId) -> set[NodeId]:
         """Return the voting data nodes, according to `node`."""
-        return set(self._running(node).replica.status().data_set)
+        return set(self._running(node).replica.status().voter_set)
 
     def revision(self, node: NodeId) -> int:
         return self._running(node).replica.status().revision

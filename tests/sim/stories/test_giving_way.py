@@ -68,7 +68,7 @@ def last_two_standing(story: Story) -> StoryCluster:
     s = story(3, last_man_standing=True, last_man_standing_window=0.5, auto_tie_breaker="lowest", wait_for_all=True)
     s.formed()
     s.power_off(3)
-    s.until(lambda: s.data_set(1) == {1, 2}, "two voters")
+    s.until(lambda: s.voter_set(1) == {1, 2}, "two voters")
     return s
 
 

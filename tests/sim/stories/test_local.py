@@ -163,7 +163,7 @@ def test_an_empty_tree_begun_alone(story: Story) -> None:
     s.start_alone(3)
     s.ready(3)
     alone = s.acked(3, "x")
-    assert s.data_set(3) == {3}
+    assert s.voter_set(3) == {3}
     s.leave(3)
     s.run(0.5)
     s.formed(3)
@@ -190,7 +190,7 @@ def test_an_empty_tree_begun_alone_becomes_the_clusters(story: Story) -> None:
     assert "nodes 1, 3 may have the cluster's" in s.why_read_only(1)
     s.formed(3)
     s.run(0.5)
-    assert s.visible(alone) == s.data_set(1) == {1, 2, 3}
+    assert s.visible(alone) == s.voter_set(1) == {1, 2, 3}
 
 
 def test_a_node_without_a_vote_can_only_be_read(story: Story) -> None:

@@ -18,7 +18,7 @@ def test_last_man_standing_down_to_one(story: Story) -> None:
         s.run(2.5)
         left = set(range(1, killed))
         assert s.quorate() == left
-        assert (s.kind(1), s.data_set(1)) == ("majority", left)
+        assert (s.kind(1), s.voter_set(1)) == ("majority", left)
         s.acked(killed - 1, "x")
     s.kill(2)
     s.run(2.5)

@@ -26,14 +26,14 @@ def test_the_recovered_copy_leads_when_the_dead_come_back(story: Story) -> None:
     narrow = s.acked(1, "narrow")
     assert s.kind(1) == "narrow"
     assert s.recover(1) == ""
-    assert (s.kind(1), s.data_set(1), s.era(1)) == ("majority", {1}, 1)
+    assert (s.kind(1), s.voter_set(1), s.era(1)) == ("majority", {1}, 1)
     later = s.acked(1, "later")
     s.heal()
     s.formed()
     assert s.visible(common) == s.visible(narrow) == s.visible(later) == {1, 2, 3}
     assert s.visible(theirs) == set()
     assert s.quarantined(theirs) == {2, 3}
-    s.until(lambda: s.data_set(1) == {1, 2, 3}, "data on all again")
+    s.until(lambda: s.voter_set(1) == {1, 2, 3}, "data on all again")
 
 
 def test_the_store_belongs_to_who_is_left_once_the_dead_are_removed(story: Story) -> None:
@@ -51,9 +51,9 @@ def test_the_store_belongs_to_who_is_left_once_the_dead_are_removed(story: Story
     s.ready(1, 2)
     assert s.recover(1) == ""
     s.remove(3, 4, 5, at=1)
-    s.until(lambda: s.data_set(2) == {1, 2}, "data on both")
+    s.until(lambda: s.voter_set(2) == {1, 2}, "data on both")
     s.add(6, at=1)
-    s.until(lambda: s.data_set(2) == {1, 2, 6}, "data on three")
+    s.until(lambda: s.voter_set(2) == {1, 2, 6}, "data on three")
     s.kill(1)
     s.settled([2, 6])
     s.ready(2, 6)
@@ -115,7 +115,7 @@ def test_a_crash_at_every_step_of_a_recovery(story: Story) -> None:
     ours = s.acked(2, "ours")
     with s.each_crash(sample=10):
         assert s.recover(1) == ""
-        s.until(lambda: s.data_set(2) == {1, 2}, "data on both")
+        s.until(lambda: s.voter_set(2) == {1, 2}, "data on both")
     s.heal()
     s.formed()
     s.run(0.1)

@@ -96,6 +96,6 @@ class Cmap:
 
     def _cancel_wait(self) -> None:
         try:
-            self._programs.backend.admin.cancel_wait()
+            self._programs.handlers.admin.cancel_wait()
         except ClusterError as error:
             self._log.warning(f"cmap: cannot cancel wait_for_all: {error}")

@@ -70,8 +70,8 @@ class CompatNode:
         self.node = memory.hosts[number].node
         self.admin = SimpleNamespace()
         self.logged: list[str] = []
-        backend = SimpleNamespace(views=views_of(memory, self.node), admin=self.admin)
-        self.programs = CompatServices(self.node, cast(Any, backend), SilentLog())
+        handlers = SimpleNamespace(views=views_of(memory, self.node), admin=self.admin)
+        self.programs = CompatServices(self.node, cast(Any, handlers), SilentLog())
         self.programs.record = lambda caller, topic, text: self.logged.append(text)
         self._reported = 0
         self.pass_events()

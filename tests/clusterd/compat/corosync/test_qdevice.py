@@ -30,7 +30,7 @@ def node_with(device: str) -> CompatNode:
         method, *arguments = call
         memory.run_action(1, lambda: method(*arguments, memory.now))  # type: ignore[operator]
 
-    node.programs.backend.call_core = call_core  # type: ignore[method-assign]
+    node.programs.handlers.call_core = call_core  # type: ignore[method-assign]
     return node
 
 

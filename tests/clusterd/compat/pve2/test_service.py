@@ -35,7 +35,7 @@ class Node:
         self.memory = MemoryCluster(1)
         self.memory.run(3.0)
         self.wired = Wired(self.memory, 1)
-        self.service = Pve2(cast(Any, SimpleNamespace(node=self.wired.node, backend=self.wired, authority=authority)))
+        self.service = Pve2(cast(Any, SimpleNamespace(node=self.wired.node, handlers=self.wired, authority=authority)))
         self._changes = 0
 
     def write(self, path: str, data: bytes, offset: int = 0) -> None:

@@ -34,8 +34,8 @@ class World:
         self.cancelled = 0
         self.node = SimpleNamespace(me=1, active_config=SimpleNamespace(config=config_of(three()), resolve={}))
         self.node.votequorum = SimpleNamespace(status=lambda: cast(QuorumStatus, SimpleNamespace(verdict=self.verdict)))
-        backend = SimpleNamespace(admin=SimpleNamespace(cancel_wait=self.cancel_wait))
-        self.programs = CompatServices(cast(Any, self.node), cast(Any, backend), logging.getLogger("cmap"))
+        handlers = SimpleNamespace(admin=SimpleNamespace(cancel_wait=self.cancel_wait))
+        self.programs = CompatServices(cast(Any, self.node), cast(Any, handlers), logging.getLogger("cmap"))
         self.programs.create("corosync")
         for event in (ConfigurationChange(True, RING, (1, 2), joined=(1, 2)), self.verdict):
             self.programs.on_event(event)
