@@ -3,12 +3,17 @@
 A client may truncate its file at any time. An access to the missing part of a mapping would kill this process with
 SIGBUS. The kernel, in contrast, only returns an error. So this process never accesses the mapping itself. It needs the
 mapping to keep the file in memory, and to name a semaphore in it (semaphore.py).
+
+It also lets the kernel copy into the mapping, instead of writing to the file. A write would wait for the file's lock,
+which a client can hold indefinitely, by a write from memory that its own FUSE file system backs. Reads take no lock.
 """
 
 from __future__ import annotations
 
 import ctypes
 import mmap
+import os
+import struct
 
 # PyDLL keeps the interpreter lock, because these calls do not block.
 LIBRARY = ctypes.PyDLL(None)
@@ -16,6 +21,10 @@ _SIZE = ctypes.c_size_t
 LIBRARY.mmap.restype = ctypes.c_void_p
 LIBRARY.mmap.argtypes = (ctypes.c_void_p, _SIZE, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
 LIBRARY.munmap.argtypes = LIBRARY.mlock.argtypes = (ctypes.c_void_p, _SIZE)
+_VECTOR = struct.Struct("PN")  # struct iovec: address, length
+_copy = LIBRARY.process_vm_readv
+_copy.restype = ctypes.c_ssize_t
+_copy.argtypes = (ctypes.c_int, ctypes.c_char_p, _SIZE, ctypes.c_char_p, _SIZE, _SIZE)
 _FAILED = ctypes.c_void_p(-1).value
 
 
@@ -34,6 +43,16 @@ class MappedFile:
         self.start: int = start
         self._size = size
         LIBRARY.mlock(start, size)
+
+    def write(self, offset: int, data: bytes) -> None:
+        """Copy `data` into the mapping. Raises OSError if the file was truncated, or its memory cannot be allocated."""
+        length = len(data)
+        assert 0 <= offset <= self._size - length
+        source = ctypes.c_char_p(data)
+        target = _VECTOR.pack(self.start + offset, length)
+        origin = _VECTOR.pack(ctypes.c_void_p.from_buffer(source).value, length)
+        if _copy(os.getpid(), target, 1, origin, 1, 0) != length:
+            raise OSError("the file is no longer accessible: it was truncated, or /dev/shm is full")
 
     def close(self) -> None:
         """Remove the mapping. Must be called only once."""

@@ -4,8 +4,8 @@ A connection has three rings: requests, responses and events. Each consists of t
 and a semaphore, and the data. Positions count 32-bit words. A message is stored as a chunk: its length, a marker, and
 the message itself, padded to whole words. The semaphore counts the chunks.
 
-The files belong to the client, which may write anything to them and truncate them. So they are read and written like
-files (mapped_file.py explains why), and this process keeps its own copy of the positions that only it changes.
+The files belong to the client, which may write anything to them and truncate them. So only the kernel accesses them
+(mapped_file.py explains why), and this process keeps its own copy of the positions that only it changes.
 
 Sources: libqb's ringbuffer.c and ringbuffer_int.h.
 """
@@ -27,7 +27,6 @@ _WORD = struct.Struct("=I")
 _MODE = struct.Struct("=i")
 _WRITE_AT, _READ_AT = 0, 4
 _SINGLE, _BATCH = 4096, 65536  # bytes read at once, for one chunk and for several
-_MAX_PARTS = 64  # more parts than this are joined before they are written
 
 
 class _Ring:
@@ -42,8 +41,9 @@ class _Ring:
         self._max_message = max_message
         self._size = data_size(max_message)
         self._position = 0  # in bytes
-        self._mapped = [MappedFile(header, HEADER_SIZE), MappedFile(data, self._size)]
-        self._semaphore = SharedSemaphore(self._mapped[0], SEMAPHORE_AT)
+        self._mapped_header, self._mapped_data = MappedFile(header, HEADER_SIZE), MappedFile(data, self._size)
+        self._mapped = [self._mapped_header, self._mapped_data]
+        self._semaphore = SharedSemaphore(self._mapped_header, SEMAPHORE_AT)
 
     def close(self) -> None:
         """Release the memory. Afterwards, no other method may be called."""
@@ -96,7 +96,7 @@ class RequestRing(_Ring):
         if taken:
             # In this order. Otherwise, the client would see equal positions with a count above zero: a full ring.
             self._semaphore.take(taken)
-            os.pwrite(self._header, _WORD.pack(self._position // 4), _READ_AT)
+            self._mapped_header.write(_READ_AT, _WORD.pack(self._position // 4))
 
     def _read(self, start: int, length: int) -> bytes:
         data = os.pread(self._data, min(length, self._size - start), start)
@@ -108,7 +108,7 @@ class RequestRing(_Ring):
 
     def set_flow_control(self, mode: int) -> None:
         """Store the mode that the client reads before each request. Raises OSError."""
-        os.pwrite(self._header, _MODE.pack(mode), FLOW_CONTROL_AT)
+        self._mapped_header.write(FLOW_CONTROL_AT, _MODE.pack(mode))
 
 
 class OutputRing(_Ring):
@@ -121,7 +121,7 @@ class OutputRing(_Ring):
     def write(self, messages: Iterable[tuple[bytes, bytes | memoryview]]) -> int:
         """Write the first messages, as many as there is room for. Return their number.
 
-        messages: each in two parts, so that a large payload need not be copied behind its header.
+        messages: each as a header and a payload.
 
         Raises OSError if the client has damaged the ring.
         """
@@ -144,7 +144,7 @@ class OutputRing(_Ring):
             if count == MAX_CHANGE:
                 break
         if count:
-            self._append(parts if len(parts) <= _MAX_PARTS else [b"".join(parts)], total)
+            self._append(b"".join(parts))
             self._semaphore.add(count)
         return count
 
@@ -159,25 +159,11 @@ class OutputRing(_Ring):
         self._read_position = position
         return self._free()
 
-    def _append(self, parts: list[bytes | memoryview], total: int) -> None:
+    def _append(self, chunks: bytes) -> None:
         start = self._position
         room = self._size - start
-        if total <= room:
-            written = os.pwritev(self._data, parts, start)
-        else:
-            before, after = _split(parts, room)
-            written = os.pwritev(self._data, before, start) + os.pwritev(self._data, after, 0)
-        if written != total:
-            raise OSError("no space left in /dev/shm")
-        self._position = (start + total) % self._size
-        os.pwrite(self._header, _WORD.pack(self._position // 4), _WRITE_AT)
-
-
-def _split(parts: list[bytes | memoryview], size: int) -> tuple[list[bytes | memoryview], list[bytes | memoryview]]:
-    """Return the first `size` bytes and the rest, without copying them. The parts must have more than `size` bytes."""
-    index = 0
-    while size >= len(parts[index]):
-        size -= len(parts[index])
-        index += 1
-    view = memoryview(parts[index])
-    return [*parts[:index], view[:size]], [view[size:], *parts[index + 1 :]]
+        self._mapped_data.write(start, chunks[:room])
+        if len(chunks) > room:
+            self._mapped_data.write(0, chunks[room:])
+        self._position = (start + len(chunks)) % self._size
+        self._mapped_header.write(_WRITE_AT, _WORD.pack(self._position // 4))

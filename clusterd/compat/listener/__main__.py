@@ -21,6 +21,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from clusterd import __version__
@@ -73,8 +74,9 @@ async def serve(program: str, path: str, log: Log) -> int:
     loop, stop, notify = asyncio.get_running_loop(), asyncio.Event(), Notifier()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    with SharedFiles(program) as files:
-        daemon = DaemonLink(loop, program, path, files.remove, log)
+    # A program can make the removal of its files block (clusterd/compat/ipc/mapped_file.py), so a thread removes them.
+    with SharedFiles(program) as files, ThreadPoolExecutor(1) as remover:
+        daemon = DaemonLink(loop, program, path, lambda number: remover.submit(files.remove, number), log)
         acceptor = Acceptor(loop, daemon, files, log)
         try:
             acceptor.listen(SERVICES[program])

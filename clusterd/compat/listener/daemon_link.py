@@ -23,7 +23,7 @@ class DaemonLink:
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, program: str, path: str, on_closed: Callable[[int], None], log: Log
+        self, loop: asyncio.AbstractEventLoop, program: str, path: str, on_closed: Callable[[int], object], log: Log
     ) -> None:
         self._loop = loop
         self._program = program

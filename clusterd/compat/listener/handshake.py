@@ -18,6 +18,7 @@ from clusterd.compat.ipc.ring_files import ring_names
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.shared_files import SharedFiles
 from clusterd.compat.service import Credentials
+from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.socket_names import listen
 from transport.core import Log
 
@@ -115,7 +116,7 @@ class Acceptor:
     async def _answer(self, sock: socket.socket, service: str, credentials: Credentials) -> bytes:
         """Pass a program to the daemon, and return the answer for the program."""
         self._number = number = self._number + 1 & 0xFFFFFFFF
-        request = Request(Kind.CHECK, number, credentials, service, process_name(credentials.pid))
+        request = Request(Kind.CHECK, number, credentials, service, await complete_process_name(credentials.pid))
         deadline = self._loop.time() + PATIENCE
         while (result := await self._hand_over(sock, request)).error == errno.EAGAIN and self._loop.time() < deadline:
             await asyncio.sleep(_PAUSE)
@@ -161,14 +162,30 @@ def credentials_of(sock: socket.socket) -> Credentials:
 
 
 def process_name(pid: int) -> str:
-    """Return the name of a process, or "?" if it has ended. The name can be used in a log."""
+    """Return the name that the kernel stores for a process, or "?" if it has ended. It is safe to log."""
     try:
-        name = _read(pid, "comm").removesuffix("\n")
-        if len(name) == _LONGEST_NAME:  # the kernel may have cut it
-            program = _read(pid, "cmdline").partition("\0")[0].rpartition("/")[2]
-            name = program if program.startswith(name) else name
+        return _printable(_read(pid, "comm").removesuffix("\n"))
     except OSError:
         return "?"
+
+
+async def complete_process_name(pid: int) -> str:
+    """Return `process_name`, completed from the command line if the kernel has cut it.
+
+    The command line is in the process's own memory. The process can make the read block, which delays only the caller.
+    """
+    name = process_name(pid)
+    if len(name) < _LONGEST_NAME:
+        return name
+    try:
+        line = await run_in_own_thread(lambda: _read(pid, "cmdline"))
+    except OSError:
+        return name
+    program = _printable(line.partition("\0")[0].rpartition("/")[2])
+    return program if program.startswith(name) else name
+
+
+def _printable(name: str) -> str:
     return "".join(each if each.isprintable() else "?" for each in name)
 
 

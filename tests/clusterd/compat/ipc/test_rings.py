@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import struct
 import threading
@@ -18,6 +19,7 @@ from tests.harness.waiting import wait_until
 
 MAX = 4000
 HEADER = struct.pack("=i4xi4x", 3, 16)
+SEAL_FUTURE_WRITE = 0x10  # only existing mappings can change the file
 
 
 @dataclass
@@ -169,3 +171,28 @@ def test_invalid_position_is_an_error(rings: Rings) -> None:
     with pytest.raises(OSError, match="invalid position"):
         while rings.output.write(parts([bytes(MAX)])):
             pass
+
+
+def test_rings_are_written_without_a_write_to_their_files() -> None:
+    """Such a write waits for the file's lock, which a client holds for as long as it stalls a write of its own."""
+    header, data = files = [os.memfd_create("ring", os.MFD_ALLOW_SEALING) for _ in range(2)]
+    os.ftruncate(header, HEADER_SIZE)
+    os.ftruncate(data, data_size(MAX))
+    requests, output = RequestRing(header, data, MAX), OutputRing(header, data, MAX)
+    for file in files:
+        fcntl.fcntl(file, fcntl.F_ADD_SEALS, SEAL_FUTURE_WRITE)
+    assert output.write(parts([HEADER])) == 1
+    assert requests.take(1) == [HEADER]
+    requests.release()
+    requests.set_flow_control(1)
+    assert struct.unpack("=II", os.pread(header, 8, 0)) == (6, 6)
+    requests.close()
+    output.close()
+    for file in files:
+        os.close(file)
+
+
+def test_output_to_truncated_data_is_an_error(rings: Rings) -> None:
+    os.truncate(rings.received.data_file, 0)
+    with pytest.raises(OSError, match="no longer accessible"):
+        rings.output.write(parts([b"one"]))
