@@ -115,8 +115,9 @@ class Machine:
         """Boot the machine and configure its network. When it resets itself, `process` ends."""
         console = self.place / f"{self.name}.log"
         console.write_text("")
-        line = f"""qemu-system-x86_64 -accel tcg -cpu max -smp 2 -m 1024 -nodefaults -display none -no-reboot
-            -kernel vmlinuz -initrd initrd.img
+        # With a thread for each processor, QEMU 7.2 sometimes hangs while the kernel patches its own code at boot.
+        line = f"""qemu-system-x86_64 -accel tcg,thread=single -cpu max -smp 2 -m 1024 -nodefaults -display none
+            -no-reboot -kernel vmlinuz -initrd initrd.img
             -serial file:{console.name} -serial unix:{self.name}.commands,server=on,wait=off
             -drive if=virtio,format=raw,cache=unsafe,file={self.name}.img
             -drive if=virtio,format=raw,cache=unsafe,file=shared.img,file.locking=off
