@@ -1,7 +1,7 @@
 """Configures the site that `make docs` builds from the Markdown pages, with Sphinx.
 
-The lists in docs/README.md are also the navigation: each heading above a list of pages becomes a section. Pages that
-they do not mention follow in a last section.
+The lists in docs/README.md are also the navigation: each heading above a list of pages becomes a section. The pages of
+single failures, which have their own index, follow in a last section.
 """
 
 import os
@@ -44,7 +44,7 @@ def navigation(text: str, pages: set[str]) -> str:
         page = os.path.normpath(f"docs/{file}")
         listed.add(page)
         entries.append(f"{title} </{page}>")
-    sections["More pages"] = [f"/{page}" for page in sorted(pages - listed - {START})]
+    sections["Failures"] = [f"/{page}" for page in sorted(pages - listed - {START})]
     return "".join(
         "\n".join(["", "```{toctree}", ":hidden:", f":caption: {heading}", "", *entries, "```", ""])
         for heading, entries in sections.items()

@@ -11,10 +11,14 @@ import pytest
 
 from clusterd.cli.grammar import GROUP_WORDS
 from clusterd.cli.parse import UsageProblem, parse
+from tests import keys_page
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("transport", "quorum", "cfs", "clusterd", "guests")
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+INDEX = ROOT / "docs/README.md"
+SORTED_PAGES = [page for page in PAGES if page.parent != ROOT and page != INDEX]
+FOLDERS = {"start", "how-to", "failures", "move", "reference", "internals"}
 OUTSIDE_LINK = re.compile(r"^[a-z]+:")
 
 
@@ -29,15 +33,14 @@ def source_files() -> tuple[Path, ...]:
     )
 
 
+def anchor(heading: str) -> str:
+    """Return the anchor of a heading: lower case, `-` for spaces, no other punctuation."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
 @cache
 def anchors(page: Path) -> frozenset[str]:
-    """Return the anchors of a page's headings: lower case, `-` for spaces, no other punctuation."""
-    found = set()
-    for line in page.read_text().splitlines():
-        if match := re.match(r"#+ +(.*)", line):
-            plain = re.sub(r"[^\w\- ]", "", match[1].lower())
-            found.add(plain.replace(" ", "-"))
-    return frozenset(found)
+    return frozenset(map(anchor, re.findall(r"^#+ +(.*)", page.read_text(), re.M)))
 
 
 def commands(text: str) -> list[str]:
@@ -76,10 +79,10 @@ def test_relative_links_resolve(page: Path) -> None:
     for target in re.findall(r"\]\(([^)\s]+)\)", text):
         if OUTSIDE_LINK.match(target):
             continue
-        file, _, anchor = target.partition("#")
+        file, _, heading = target.partition("#")
         there = (page.parent / file).resolve() if file else page
         picture = there.suffix == ".png" and there.is_file()
-        if not picture and (there not in PAGES or (anchor and anchor not in anchors(there))):
+        if not picture and (there not in PAGES or (heading and heading not in anchors(there))):
             broken.append(target)
     assert broken == []
 
@@ -121,6 +124,42 @@ def test_commands_exist(page: Path) -> None:
     """The command line accepts every `clusterctl ...` on a page."""
     problems = {command: problem for command in commands(page.read_text()) if (problem := problem_with(command))}
     assert problems == {}
+
+
+def test_the_documentation_stays_short() -> None:
+    """README.md and docs/ have at most 90,000 words, as `wc -w` counts them."""
+    assert sum(len(page.read_text().split()) for page in (ROOT / "README.md", *SORTED_PAGES, INDEX)) <= 90_000
+
+
+def test_pages_are_named_by_their_titles() -> None:
+    """Each page is in one of the folders, and its file name is its title."""
+    assert {str(page.parent.relative_to(INDEX.parent)) for page in SORTED_PAGES} == FOLDERS
+    assert [page.name for page in SORTED_PAGES if anchor(page.read_text().partition("\n")[0][2:]) != page.stem] == []
+
+
+def test_every_page_is_in_an_index() -> None:
+    indexes = INDEX, ROOT / "docs/failures/when-something-fails.md"
+    linked = {(page.parent / to).resolve() for page in indexes for to in re.findall(r"\]\(([^)#]+)", page.read_text())}
+    assert names([page for page in SORTED_PAGES if page not in linked]) == []
+
+
+def test_the_configuration_keys_are_current() -> None:
+    """If this fails, run `python -m tests.keys_page`."""
+    assert keys_page.PAGE.read_text() == keys_page.render()
+
+
+def test_the_figures_of_the_readme_are_recorded_results() -> None:
+    """Each of the five rows is a row of docs/reference/performance.md."""
+    rows = [line for line in (ROOT / "README.md").read_text().splitlines() if line.startswith("| ")][1:]
+    results = (ROOT / "docs/reference/performance.md").read_text()
+    assert len(rows) == 5
+    assert [row for row in rows if row not in results] == []
+
+
+def test_pages_that_the_code_names_exist() -> None:
+    """Every `docs/FOLDER/PAGE.md` in a message, docstring or test is a page."""
+    named = {page for file in source_files() for page in re.findall(r"docs/[a-z/-]+\.md", file.read_text())}
+    assert named - set(names(PAGES)) == set()
 
 
 def test_targets_of_make_exist() -> None:

@@ -282,7 +282,7 @@ def _describe_primary(
     if contradicts is not None:
         text = f"nodes {leader} and {contradicts} hold conflicting writes, both committed by a data majority"
         return LeaderChoice(
-            reason=text + ": an operator must choose (docs/failures/when-something-fails.md)", alarm=True
+            reason=text + ": an operator must choose (docs/failures/two-different-histories.md)", alarm=True
         )
     others = set(lead.nodes) - good.keys()
     if began_in_local_mode(lead) and any(node not in reports or reports[node].health is Health.LOST for node in others):

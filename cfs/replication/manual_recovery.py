@@ -334,7 +334,7 @@ class ManualRecovery:
         if recorded > known + MAX_UNFINISHED:
             raise Refused(
                 f"the arbiter's record of this cluster cannot be right: era {recorded}, but the store has era {known}. "
-                "Delete the record on the arbiter's host, and restart the arbiter (docs/how-to/set-up-an-arbiter.md)"
+                "Delete the record on the arbiter's host, and restart the arbiter (docs/how-to/change-the-arbiter.md)"
             )
         return max(known, recorded) + 1
 

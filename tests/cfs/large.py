@@ -1,7 +1,7 @@
 """Measures how long one input blocks a replica with a store of the maximum size: `python -m tests.cfs.large [ENTRIES]`.
 
 Three replicas run on the scripted ring with simulated disks, and the CPU time of every call is measured. A node that is
-busy for longer than the token timeout would be excluded. docs/reference/performance.md has the results.
+busy for longer than the token timeout would be excluded.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The first section of docs/how-to/run-a-guest.md works as printed."""
+"""docs/start/try-a-guest.md works as printed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path) -> None:
-    section = (ROOT / "docs/how-to/run-a-guest.md").read_text().partition("## Try it")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/start/try-a-guest.md").read_text()
     name, console = f"guests-{os.getpid()}", None
     environment = {**os.environ, "CLUSTERD_LAB": name}
     try:

@@ -27,7 +27,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--control", action="store_true", help="run the known seeds without mutants; all must pass")
     parser.add_argument("--all-seeds", action="store_true", help="run the whole range of seeds for each mutant")
     parser.add_argument("--refresh", action="store_true", help="write the seeds found to known.txt")
-    parser.add_argument("--list", action="store_true", help="print the table for docs/internals/simulator.md and exit")
+    parser.add_argument("--list", action="store_true", help="print a table of all mutants and exit")
     parser.add_argument("--text", action="store_true", help="print the violation that was found")
     parser.add_argument("--no-controls", action="store_true", help="do not repeat the seeds found without mutants")
     options = parser.parse_args(arguments)

@@ -194,7 +194,7 @@ def write_known(outcomes: list[Outcome]) -> None:
 
 
 def row(mutant: Mutant) -> str:
-    """Return the mutant's row in the table of docs/internals/simulator.md."""
+    """Return the mutant's row in the table that `--list` prints."""
     within = mutant.within if mutant.seeds > 1 else ""
     why = f"{mutant.why} {mutant.several}".rstrip()
     return f"| `{mutant.name}` | {', '.join(mutant.promises)} | {within} | `{mutant.file}`: {why} |"

@@ -35,7 +35,7 @@ from transport.ids import LinkId, NodeId
 LEAST = 1.5
 """Seconds between a snapshot and the restore. A shorter time may go undetected.
 
-See docs/failures/when-something-fails.md.
+See docs/failures/a-node-was-restored-from-a-snapshot.md.
 """
 LONGEST = 6.0
 """The maximum number of seconds for which the process runs."""

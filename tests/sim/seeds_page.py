@@ -1,4 +1,4 @@
-"""Maintains docs/internals/seeds-run.md, the seeds run at each commit and their results. It has a row for each sweep,
+"""Maintains tests/sim/sweeps.txt, the seeds run at each commit and their results. It has a row for each sweep,
 and a total at the end.
 
 A row counts toward the total if a whole range ran at one commit and no earlier counted row has any of its seeds. A
@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.sim.report import Report
 from tests.sim.sources import ROOT
 
-PAGE = ROOT / "docs/internals/seeds-run.md"
+PAGE = ROOT / "tests/sim/sweeps.txt"
 _ROW = re.compile(
     r"\| `?([0-9a-f]{7,})`? \| ([0-9a-f]+) \| ([0-9a-f]+) \| (\d+) \| (\d+) \| (\d+) \| ([0-9.]+) \| (yes|no)"
 )

@@ -34,6 +34,6 @@ def _sources() -> str:
 
 def clean() -> bool:
     """Return True if the working tree matches its commit, except for files that the simulator stores. Needs git."""
-    command = ["git", "status", "--porcelain", "--", ".", ":!tests/sim/found", ":!docs/internals/seeds-run.md"]
+    command = ["git", "status", "--porcelain", "--", ".", ":!tests/sim/found", ":!tests/sim/sweeps.txt"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     return done.returncode == 0 and not done.stdout

@@ -1,7 +1,7 @@
 """Runs many seeds in worker processes: python -m tests.sim.sweep --first HEX --count N [--jobs 2] [--nice 19]
 
 Each run adds a line of JSON to a file named by commit and first seed, so an interrupted sweep can be continued.
---record adds the result to docs/internals/seeds-run.md. The exit code is 0 only if all promises held in every run, and
+--record adds the result to tests/sim/sweeps.txt. The exit code is 0 only if all promises held in every run, and
 the runs together covered everything that is required.
 """
 
@@ -65,7 +65,7 @@ def options() -> argparse.ArgumentParser:
     add("--arbiter", action="store_true", help="run only seeds whose cluster has an arbiter")
     add("--no-arbiter", action="store_true", help="run only seeds whose cluster has none")
     add("--promised", action="store_true", help="run only seeds that test the prediction of what may fail")
-    add("--record", action="store_true", help="add a row to docs/internals/seeds-run.md (needs an unmodified checkout)")
+    add("--record", action="store_true", help="add a row to tests/sim/sweeps.txt (needs an unmodified checkout)")
     add("--file", type=Path, metavar="FILE", help="file for the results (default: in .sim, by commit and first seed)")
     return parser
 

@@ -140,7 +140,7 @@ def test_a_range_counts_once_and_only_if_complete() -> None:
 
 
 def test_the_stored_page_is_consistent() -> None:
-    """The last line of docs/internals/seeds-run.md is the sum of its counted rows, and no two of them share a seed."""
+    """The last line of tests/sim/sweeps.txt is the sum of its counted rows, and no two of them share a seed."""
     text = seeds_page.PAGE.read_text()
     found = seeds_page.rows(text)
     assert len(found) == sum(line.startswith("| ") and "`" not in line for line in text.splitlines()) - 1

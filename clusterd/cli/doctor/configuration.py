@@ -67,9 +67,7 @@ def keys(facts: NodeFacts) -> Finding:
         with facts.owner_rights():
             read_keys(*paths, facts.config)
     except KeyFileError as error:
-        return problem(
-            str(error), facts.damage_hint or "See 'Another file is damaged' in docs/failures/when-something-fails.md"
-        )
+        return problem(str(error), facts.damage_hint or "See docs/failures/another-file-is-damaged.md")
     return ok(f"{paths[0]} and {paths[1].name} are valid")
 
 

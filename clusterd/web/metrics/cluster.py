@@ -1,6 +1,6 @@
 """clusterd's own metrics: the state of the cluster as one node sees it.
 
-docs/how-to/monitor-a-cluster.md lists them for administrators. Their names and labels never change, because dashboards
+docs/reference/metrics-and-alerts.md lists them. Their names and labels never change, because dashboards
 use them.
 """
 

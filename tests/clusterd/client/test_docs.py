@@ -26,6 +26,14 @@ def function(name: str) -> Any:
     return space[name]
 
 
+def test_the_first_example_works_on_a_fresh_cluster(node: ServedNode, capsys: pytest.CaptureFixture[str]):
+    """The example also works a second time."""
+    code = re.findall(r"```python\n(.*?)```", TEXT, re.DOTALL)[0].replace("Client()", f"Client({str(node.path)!r})")
+    exec(code, {})
+    exec(code, {})
+    assert capsys.readouterr().out == "b'hello'\n" * 2
+
+
 def test_the_retry_example_finishes_the_same_operation(node: ServedNode):
     """The example repeats a write whose outcome is unknown, under the same id."""
     node.backend.fail = UNKNOWN

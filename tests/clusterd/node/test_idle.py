@@ -13,7 +13,7 @@ PAUSE = 0.003  # seconds without input after which the next one counts as a new 
 
 
 def test_an_idle_node_works_in_14_bursts_per_second(monkeypatch: pytest.MonkeyPatch):
-    """The first wake-up after a pause costs most, because the caches are cold (docs/reference/performance.md, Idle)."""
+    """The first wake-up after a pause costs most, because the caches are cold."""
     cluster = MemoryCluster(3, config_text(3, links=2))
     cluster.run(9.0)  # by then, the rotations have the same phase as the pings
     inputs: dict[int, list[float]] = {node: [] for node in cluster.hosts}

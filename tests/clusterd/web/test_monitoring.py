@@ -182,7 +182,7 @@ def test_remedies_are_valid_commands():
 
 
 def test_documentation_lists_all_alerts_and_metrics():
-    page = (HERE.parents[1] / "docs/how-to/monitor-a-cluster.md").read_text()
+    page = (HERE.parents[1] / "docs/reference/metrics-and-alerts.md").read_text()
     names = re.findall(r"- alert: (\w+)", RULES.read_text())
     names += {name.partition("{")[0] for name, _ in View(1).series()} - {"up"}
     assert [name for name in names if f"`{name}" not in page] == []

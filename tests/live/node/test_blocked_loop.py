@@ -1,6 +1,6 @@
 """A daemon whose event loop is blocked by its own code reports the function.
 
-See docs/failures/when-something-fails.md, "It is slow".
+See docs/failures/the-cluster-is-slow.md.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ def test_all_stopped_one_repaired_alone(story: Story) -> None:
 
 def test_all_stopped_in_turn_the_last_one_repaired(story: Story) -> None:
     """The node that was stopped last has all acknowledged writes. It is repaired and started first
-    (docs/failures/when-something-fails.md)."""
+    (docs/failures/local-mode.md)."""
     s = story(3)
     s.formed()
     kept = []
