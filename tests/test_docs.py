@@ -7,9 +7,9 @@ import shlex
 from functools import cache
 from pathlib import Path
 
+import click
 import pytest
 
-from clusterd.cli.grammar import GROUP_WORDS
 from clusterd.cli.parse import UsageProblem, parse
 from tests import keys_page
 
@@ -57,14 +57,16 @@ def commands(text: str) -> list[str]:
 def problem_with(command: str) -> str | None:
     """Return why the command line does not accept this command, or None. Words in capitals stand for values."""
     words = shlex.split(command.replace("...", ""))
-    if len(words) == 1 and (words[0] in GROUP_WORDS or words[0].startswith("--")):
+    if len(words) == 1 and (words[0].startswith("--")):
         return None
     values = {"N": "1", "S": "1", "R": "1", "ID": "0" * 32, "A": "1", "B": "2", "FILE": "-", "K": "0", "L": "2"}
     try:
         parse([values.get(word, word) for word in words])
+    except click.exceptions.Exit:  # --help
+        return None
     except UsageProblem as problem:
         # A command without its arguments is a name, not an example.
-        return None if "missing argument " in str(problem) else str(problem)
+        return None if re.search(": missing (argument|command)", str(problem)) else str(problem)
     return None
 
 

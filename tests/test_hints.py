@@ -7,10 +7,12 @@ import re
 import shlex
 from collections.abc import Iterator
 
+import click
 import pytest
 
-from clusterd.cli.grammar import BY_WORDS, GROUP_WORDS
+from clusterd.cli.declare import Group
 from clusterd.cli.parse import UsageProblem, parse
+from clusterd.cli.root import ROOT as CLUSTERCTL
 from tests.test_docs import PACKAGES, ROOT
 
 VALUE = "1"
@@ -40,10 +42,12 @@ def problem_with(command: str) -> str | None:
     words = [VALUE if word.isupper() else word for word in shlex.split(END.split(command)[0])]
     if not words or words[0] in (*VERBS, VALUE) or words[0].startswith("["):
         return None  # prose, a computed command, or a synopsis
-    if tuple(words) in BY_WORDS or (words[0] in GROUP_WORDS and words[1:2] in ([], [VALUE])):
+    if CLUSTERCTL.find(" ".join(words)) or (words[1:2] == [VALUE] and isinstance(CLUSTERCTL.find(words[0]), Group)):
         return None  # the name of a command
     try:
         parse([*words, VALUE] if words[-1].endswith("-file") else words)  # `prompt_secret` appends the value
+    except click.exceptions.Exit:  # --help
+        return None
     except UsageProblem as problem:
         return None if ": invalid value " in str(problem) else str(problem)
     return None

@@ -1,161 +1,22 @@
-"""Defines the context in which a command runs."""
+"""Defines the context of the commands that are still rows in `specs/`."""
 
 from __future__ import annotations
 
-import gc
-import json
-import os
-import signal
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from clusterd.cli.output import write
-from clusterd.client import NoDaemon, UsageError
-from clusterd.config.defaults import STATE_DIRECTORY
-from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.cli.terminal import Terminal, is_missing
 
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from clusterd.cli.cluster.damaged_files import StoppedNode
-    from clusterd.client import Client
+__all__ = ["CommandContext", "is_missing"]
 
 
-def is_missing(path: str) -> bool:
-    """Return True if the file does not exist, and False if it exists or this user lacks permission to check."""
-    try:
-        os.stat(path)
-    except FileNotFoundError:
-        return True
-    except OSError:
-        pass
-    return False
-
-
-class CommandContext:
-    """Provides a command with its arguments, its daemon connection and its output.
-
-    values:  the command's arguments and options by name.
-    options: the global options by name.
-    """
+class CommandContext(Terminal):
+    """A Terminal with the command's values and the global options by name."""
 
     def __init__(self, values: Mapping[str, Any], options: Mapping[str, Any]) -> None:
+        super().__init__(options.get("socket"), options.get("lab"), options.get("node"), bool(options["json"]))
         self.values = values
         self.options = options
-        self.json = bool(options["json"])
-        self._streaming = False
 
     def __getitem__(self, name: str) -> Any:
         return self.values[name]
-
-    @property
-    def lab_name(self) -> str:
-        return str(self.options["lab"] or os.environ.get("CLUSTERD_LAB") or "default")
-
-    def socket(self) -> str:
-        """Return the path of the daemon's socket.
-
-        Raises UsageError for conflicting or missing options, NotFound if the lab or its node does not exist, and
-        NoDaemon if that node is not running.
-        """
-        path, node = self.options["socket"], self.options["node"]
-        if path and node:
-            raise UsageError("--socket and --node cannot be combined", "clusterctl --help")
-        if self.options["lab"] and not node:
-            raise UsageError("with --lab, this command requires --node N", "clusterctl --help")
-        if node:
-            return self._lab_socket(node)
-        return str(path or os.environ.get("CLUSTERD_SOCKET") or DEFAULT_SOCKET)
-
-    def _lab_socket(self, node: str) -> str:
-        from clusterd.lab.layout import load_existing
-        from clusterd.lab.process import read_state
-
-        lab = load_existing(self.lab_name)
-        ident = lab.node(node)
-        state = read_state(lab.node_dir(ident)).state
-        if state in ("stopped", "failed"):
-            raise NoDaemon(f"node {ident} of lab {lab.name!r} is {state}", lab.command(f"start {ident}"), ident)
-        if state == "paused":
-            raise NoDaemon(f"node {ident} of lab {lab.name!r} is paused", lab.command(f"resume {ident}"), ident)
-        return lab.socket(ident)
-
-    def stopped_node(self) -> StoppedNode | None:
-        """Return the node whose daemon does not answer, or None if its files are unknown or it has none."""
-        own = not self.options["socket"] and "CLUSTERD_SOCKET" not in os.environ and not is_missing(STATE_DIRECTORY)
-        if not own and not self.options["node"]:
-            return None
-        try:
-            from clusterd.cli.cluster.damaged_files import StoppedNode
-        except ModuleNotFoundError:  # this host has only the arbiter
-            return None
-        return StoppedNode(self)
-
-    def client(self) -> Client:
-        """Return a client for the daemon.
-
-        If the web service runs this command for a user, the client has only that user's permissions.
-        """
-        from clusterd.admin.audit import find_origin
-        from clusterd.client import Client
-
-        credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
-        return Client(self.socket(), name="clusterctl", credential=credential, origin=find_origin())
-
-    def daemon_rights(self) -> AbstractContextManager[None]:
-        """Access files with the rights of the daemon's user inside the `with` block (clusterd/host/owner.py)."""
-        from clusterd.auth.credentials import peer_of
-        from clusterd.control import sockets
-        from clusterd.host.owner import rights_of, rights_of_owner
-
-        with sockets.connect(self.socket(), self.client().timeout) as connection:
-            daemon = peer_of(connection)
-        if daemon.uid == 0:  # the owner of the directory could have put a link to any socket of root's there
-            return rights_of_owner(os.path.dirname(os.path.abspath(self.socket())))
-        return rights_of(daemon.uid, daemon.gid)
-
-    # output
-
-    def prepare_stream(self) -> None:
-        """Prepare to run until the user presses Ctrl-C or the process that reads the output exits.
-
-        This enables garbage collection, which is disabled for short commands. It also restores the handling of SIGINT,
-        which a shell's background jobs ignore by default.
-        """
-        gc.enable()
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-        self._streaming = True
-
-    def print_json(self, answer: Mapping[str, Any]) -> None:
-        """Print an object as one line of JSON and flush the output."""
-        self.write(json.dumps(answer) + "\n")
-
-    def print_answer(self, answer: Mapping[str, Any], human: Any) -> None:
-        """Print the answer as JSON if --json was given, else the text or rich renderable that `human()` returns."""
-        if self.json:
-            self.print_json(answer)
-        else:
-            self.print(human())
-
-    def print(self, output: RenderableType) -> None:
-        """Print text unchanged, and render anything else with rich."""
-        if isinstance(output, str):
-            self.write(output + "\n")
-        else:
-            from clusterd.cli.render import to_text
-
-            self.write(to_text(output) + "\n")
-
-    def print_note(self, text: str) -> None:
-        """Print text unless --json was given."""
-        if not self.json:
-            self.write(text + "\n")
-
-    def write(self, text: str | bytes) -> None:
-        """Write to standard output and flush.
-
-        After `prepare_stream`, raises BrokenPipeError if the process that reads the output has exited, or OutputLost if
-        writing fails for another reason.
-        """
-        write(text, self._streaming)

@@ -21,7 +21,6 @@ from clusterd.cli.specs import (
     qdevice,
     recover,
     shared,
-    status,
     web,
 )
 from clusterd.host import extensions
@@ -47,7 +46,7 @@ GLOBAL_OPTIONS = (
     Option("help", "print help; after a command, print that command's help", short="h"),
 )
 
-_ADDED: dict[str, CommandGroup] = extensions.load_all("commands")
+_ADDED = {word: one for word, one in extensions.load_all("commands").items() if isinstance(one, CommandGroup)}
 
 GROUPS = {
     "update": "Update the nodes, one after the other",
@@ -68,7 +67,6 @@ GROUPS = {
 }
 
 TOPICS = {
-    "look": status.COMMANDS,
     "check": (*network.COMMANDS, *diagnose.COMMANDS),
     "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS, *web.CERTIFICATES),
     "change": (*config.COMMANDS, *qdevice.COMMANDS),

@@ -1,123 +1,134 @@
-"""Generates the help pages from the command table. Each page fits an 80x24 terminal."""
+"""`help` and `version`. Each help page, except `help all`, fits a terminal of 80x24."""
 
 from __future__ import annotations
 
-import sys
-import textwrap
+from collections.abc import Iterable
 
-from clusterd.cli.grammar import (
-    BY_WORDS,
-    COMMANDS,
-    GLOBAL_OPTIONS,
-    GROUP_WORDS,
-    GROUPS,
-    TOPICS,
-    Command,
-    Option,
+import click
+
+from clusterd import __version__, build
+from clusterd.cli.declare import Command, Group, argument, command
+from clusterd.cli.output import styled
+from clusterd.cli.root import ROOT
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import Value
+
+SYNOPSIS = "clusterctl [--socket PATH | [--lab NAME] --node N] COMMAND [ARGS] [--json]"
+_WIDTH = 80
+_OVERVIEW = (
+    ("status", "Show whether the cluster is healthy"),
+    ("doctor", "Find problems on this node and suggest fixes"),
+    ("log", "Show the history of the cluster"),
+    ("web", "Print a link that opens the web interface"),
+    ("create, join, leave", "Start a cluster, add this host to one, or take it out"),
+    ("backup, restore", "Save the cluster to a file, or bring it back"),
+    ("node ...", "List, invite, remove, change and restart nodes"),
+    ("link ...", "List, change and check the networks between the nodes"),
+    ("arbiter ...", "Let another host break ties, as two nodes need"),
+    ("config ...", "Show and change the configuration, corosync.conf"),
+    ("fs ...", "Read and change the files that all nodes share"),
+    ("lock ...", "Run commands under cluster-wide locks"),
+    ("guest ...", "Run and move virtual machines"),
+    ("user, api-token ...", "Manage access to the web interface and the HTTP API"),
+    ("lab ...", "Try a cluster on this host, without root"),
+    ("version", "Print the version"),
+)
+"""The lines of `clusterctl --help`. They are written here, so that the page appears without importing any command."""
+_EXIT_STATUS = (
+    "Exit status: 0 success, 1 failure, 2 usage or configuration error, 3 no daemon, 4 no quorum, 5 outcome unknown, "
+    "6 conflict, 7 not found, 8 denied, 9 limit exceeded, 124 timeout"
 )
 
-_TRY = {
-    "lab": (
-        "",
-        "Try:  clusterctl lab up                   start three nodes with two links",
-        "      clusterctl --node 1 status          run any command on one of them",
-        "      clusterctl lab cut 1 2,3            isolate node 1: it loses quorum",
-        "      clusterctl lab heal                 reconnect it",
-        "      clusterctl lab down",
-    )
-}
-_LEFT = 19  # minimum width of the left column
-_MARGIN = 12
-"""Width of the overview's first column, which contains the topics."""
+
+@command
+def version(ui: Terminal) -> None:
+    """Print the version of clusterctl."""
+    ui.print_answer({"version": __version__, "build": build()}, lambda: f"clusterctl {__version__} ({build()})")
 
 
-def page(topic: tuple[str, ...]) -> str:
-    """Return the help page for a command, a command group or a topic, or the overview for anything else."""
-    if topic in BY_WORDS:
-        return _command(BY_WORDS[topic])
-    if topic and topic[0] in GROUP_WORDS:
-        return _group(topic[0])
-    if topic and topic[0] in TOPICS:
-        return _topic(topic[0])
-    return _all()
+@command
+@argument(
+    "words",
+    "a command, or `all` to list every command",
+    Value(complete=lambda ui, typed: ["all", *ROOT.all_members()]),
+    metavar="COMMAND",
+    required=False,
+    nargs=-1,
+)
+def help_(ui: Terminal, words: tuple[str, ...]) -> None:
+    """Print the help of a command, or list all commands."""
+    found = ROOT.find(" ".join(words[:2])) or ROOT.find(" ".join(words[:1]))
+    ui.print(page(found) if found else _all_commands() if words else page(ROOT))
 
 
-def _all() -> str:
-    lines = [_bold("clusterctl [--socket PATH | [--lab NAME] --node N] COMMAND [ARGS] [--json]"), ""]
-    for topic, commands in TOPICS.items():
-        words = list(dict.fromkeys(_in_overview(command.words) for command in commands))
-        wrapped = textwrap.wrap("  ".join(words), 80 - _MARGIN, break_on_hyphens=False, break_long_words=False)
-        lines += [
-            f"  {topic if first else '':<{_MARGIN - 2}}{row}"
-            for first, row in zip((True, *[False] * 9), wrapped, strict=False)
-        ]
-    lines += ["  For details, run: clusterctl COMMAND --help, or clusterctl help TOPIC", ""]
-    lines += _rows(_options(GLOBAL_OPTIONS[:-2]))
-    lines += ["", "Exit status: 0 success, 1 failure, 2 usage or configuration error,"]
-    lines += ["3 no daemon, 4 no quorum, 5 outcome unknown, 6 conflict, 7 not found, 8 denied,"]
-    lines += ["9 limit exceeded, 124 timeout"]
-    return "\n".join(lines)
+def page(shown: click.Command) -> str:
+    """Return the help page of a command or a group."""
+    assert isinstance(shown, Command)
+    if shown is ROOT:
+        rows = [row for row in _OVERVIEW if row[0].split()[0].rstrip(",") in ROOT.all_members()]
+        more = "More commands, global options and exit statuses: clusterctl help all"
+        return _join(_bold(SYNOPSIS), _table(rows), f"Details of a command: clusterctl COMMAND --help\n{more}")
+    summary, *notes = shown.paragraphs
+    if isinstance(shown, Group):
+        rows = [(with_arguments(child), _summary(child)) for child in shown.children()]
+        return _join(_bold(summary), _table(rows), *notes, f"For details, run: clusterctl {shown.words} COMMAND --help")
+    line = usage(shown) if len(usage(shown)) < _WIDTH - len("clusterctl ") else f"{with_arguments(shown)} [OPTIONS]"
+    rows = parameters(one for one in shown.params if not getattr(one, "hidden", False))
+    last = "Global options: --socket, --node, --lab, --json, --help"
+    return _join(_bold(f"clusterctl {line}"), _wrap(summary), _table(rows), *map(_wrap, notes), last)
 
 
-def _in_overview(words: str) -> str:
-    """Return the command's name, or `GROUP ...` for a command in a group."""
-    group, _, inside = words.partition(" ")
-    return f"{group} ..." if inside else group
+def _all_commands() -> str:
+    rows = [(one.words, _summary(one)) for one in ROOT.walk()]
+    options = parameters(Command(None).get_params(click.Context(ROOT)))
+    return _join(_bold(SYNOPSIS), _table(rows), _table(options), _wrap(_EXIT_STATUS))
 
 
-def _topic(topic: str) -> str:
-    rows: dict[str, str] = {}
-    for command in TOPICS[topic]:
-        group, _, inside = command.words.partition(" ")
-        title = GROUPS.get(group, "")
-        rows[_in_overview(command.words)] = title[:1].lower() + title[1:] if inside else command.summary
-    more = ["", "For details, run: clusterctl COMMAND --help"]
-    return "\n".join([_bold(f"clusterctl: {topic}"), "", *_rows(list(rows.items())), *more])
+def with_arguments(shown: Command) -> str:
+    """Return the words and the arguments of a command, such as `fs put PATH [FILE]`."""
+    return " ".join([shown.words, *(one.shown for one in shown.arguments)])
 
 
-def _group(group: str) -> str:
-    commands = [command for command in COMMANDS if command.words.startswith(group + " ")]
-    rows = [(_with_arguments(command), command.summary) for command in commands]
-    return "\n".join(
-        [
-            _bold(GROUPS[group]),
-            "",
-            *_rows(rows),
-            *_TRY.get(group, ()),
-            "",
-            f"For details, run: clusterctl {group} COMMAND --help",
-        ]
-    )
+def usage(shown: Command) -> str:
+    """Return the whole command line, such as `fs put PATH [FILE] [--timeout S]`."""
+    parts = [with_arguments(shown)]
+    for option in shown.options:
+        if not option.hidden:
+            spelled = f"{min(option.opts, key=len)} {option.metavar or ''}".rstrip()
+            parts.append(spelled if option.required else f"[{spelled}]" + "..." * option.multiple)
+    return " ".join(parts)
 
 
-def _command(command: Command) -> str:
-    usage = command.usage if len(command.usage) < 68 else f"{_with_arguments(command)} [OPTIONS]"
-    lines = [_bold(f"clusterctl {usage}"), ""]
-    lines += [command.summary[0].upper() + command.summary[1:] + ".", ""]
-    parameters = [(argument.name, argument.help) for argument in command.arguments] + _options(command.options)
-    lines += [*_rows(parameters), ""] if parameters else []
-    lines += [command.notes, ""] if command.notes else []
-    lines += ["Global options: --socket, --node, --lab, --json, --help"]
-    return "\n".join(lines)
+def parameters(params: Iterable[click.Parameter]) -> list[tuple[str, str]]:
+    """Return the spelling and the description of each parameter, such as `-n, --number N`."""
+    return [(_spelling(one), getattr(one, "help", None) or "") for one in params]
 
 
-def _with_arguments(command: Command) -> str:
-    return " ".join([command.words, *(argument.shown for argument in command.arguments)])
+def _spelling(one: click.Parameter) -> str:
+    if isinstance(one, click.Argument):
+        return one.human_readable_name
+    return f"{', '.join(sorted(one.opts, key=len))} {one.metavar or ''}".rstrip()
 
 
-def _options(options: tuple[Option, ...]) -> list[tuple[str, str]]:
-    return [(option.spelled, option.help) for option in options if not option.hidden]
+def _summary(shown: Command) -> str:
+    return " ".join(shown.paragraphs[0].split()).removesuffix(".")
 
 
-def _rows(rows: list[tuple[str, str]]) -> list[str]:
-    """Format the rows as lines with two aligned columns."""
-    width = max([_LEFT, *(len(left) + 1 for left, _ in rows)])
-    return [_row(left, right, width) for left, right in rows]
+def _table(rows: list[tuple[str, str]]) -> str:
+    formatter = click.HelpFormatter(width=_WIDTH + 2)  # click keeps a margin of two columns
+    with formatter.indentation():
+        formatter.write_dl(rows or [("", "")])
+    return formatter.getvalue().rstrip()
 
 
-def _row(left: str, right: str, width: int = _LEFT) -> str:
-    return f"  {left:<{width}} {right}"
+def _wrap(paragraph: str) -> str:
+    """Fill a paragraph, unless it is aligned with multiple spaces."""
+    return paragraph if "  " in paragraph else click.wrap_text(paragraph.replace("\n", " "), _WIDTH)
 
 
 def _bold(text: str) -> str:
-    return f"\x1b[1m{text}\x1b[0m" if sys.stdout.isatty() else text
+    return styled(text, "1")
+
+
+def _join(*blocks: str) -> str:
+    return "\n\n".join(filter(None, blocks))

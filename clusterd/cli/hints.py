@@ -6,42 +6,49 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-from clusterd.cli.context import is_missing
-from clusterd.cli.grammar import BY_WORDS, GROUP_WORDS
+from clusterd.cli.root import ROOT
+from clusterd.cli.terminal import is_missing
 from clusterd.client import ClientError, NoDaemon, NoQuorum
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import USUAL_HINTS
 from clusterd.lab import layout
 
 if TYPE_CHECKING:
-    from clusterd.cli.context import CommandContext
+    from clusterd.cli.terminal import Terminal
     from clusterd.control.responses.status import Status
 
 _COMMAND = re.compile(r"(?:\b[Oo]n (?P<node>\S+): )?\bclusterctl (?P<word>[a-z-]+)")  # fixed format
 _JOURNAL = re.compile(r"(?:\bon (?P<node>\S+): )?journalctl -u clusterd(?![\w-])(?: --grep (?P<word>\w+))?")
 _LAB_NODE = re.compile(r"n\d+")
-_OWN_HOST = "add", "create", "install", "leave"  # commands that change this host's files, whichever node is selected
+_OWN_HOST = (
+    "add",
+    "join",
+    "create",
+    "install",
+    "leave",
+)
+"""Commands that change this host's files, whichever node is selected."""
 
 
-def hint_for(context: CommandContext, error: ClientError) -> str:
+def hint_for(ui: Terminal, error: ClientError) -> str:
     """Return the next step after an error, followed by the error's notes.
 
     Only a usual hint is replaced. Any other may say, for example, that an earlier attempt has made the change.
     """
     hint, is_usual = error.hint, error.hint in ("", *USUAL_HINTS.values())
     if type(error) is NoDaemon:  # the arbiter, for example, has an error of its own
-        hint = _without_daemon(context, error, error.reason if is_usual else "")
+        hint = _without_daemon(ui, error, error.reason if is_usual else "")
     elif isinstance(error, NoQuorum) and is_usual:
-        hint = _without_quorum(context) or hint
+        hint = _without_quorum(ui) or hint
     return ". ".join(filter(None, (hint, *getattr(error, "__notes__", ()))))
 
 
-def _without_daemon(context: CommandContext, error: NoDaemon, reason: str) -> str:
+def _without_daemon(ui: Terminal, error: NoDaemon, reason: str) -> str:
     """Return how to start the host's own daemon, join a cluster or use a lab, or which file needs a repair first."""
-    is_stopped = reason in ("not_started", "exited") or context.options["node"]
-    if is_stopped and (node := context.stopped_node()) and (damaged := node.hint()):
+    is_stopped = reason in ("not_started", "exited") or ui.node
+    if is_stopped and (node := ui.stopped_node()) and (damaged := node.hint()):
         return damaged
-    if "CLUSTERD_SOCKET" in os.environ or any(context.options[name] for name in ("socket", "node")):
+    if "CLUSTERD_SOCKET" in os.environ or ui.socket_path or ui.node:
         return error.hint
     hint, as_root = error.hint, " as root" if os.geteuid() else ""
     if error.reason == "silent":
@@ -54,13 +61,13 @@ def _without_daemon(context: CommandContext, error: NoDaemon, reason: str) -> st
             hint += ", or `clusterctl import` to move a cluster from corosync"
     elif reason in ("not_started", "exited"):
         hint = f"run `clusterctl start`{as_root}"
-    lab = "to use the lab, add --node 1" if context.lab_name in layout.lab_names() else ""
+    lab = "to use the lab, add --node 1" if ui.lab_name in layout.lab_names() else ""
     return "; ".join(filter(None, (hint, lab)))
 
 
-def _without_quorum(context: CommandContext) -> str:
+def _without_quorum(ui: Terminal) -> str:
     try:
-        with context.client() as client:
+        with ui.client() as client:
             return f"nothing was changed; {regain_quorum(client.status())}"
     except ClientError:
         return ""
@@ -86,25 +93,25 @@ def regain_quorum(status: Status) -> str:
     return f"bring back {join_names(away)}, or if {they} lost for good, run `clusterctl recover`"
 
 
-def adapt_commands(context: CommandContext, text: str) -> str:
+def adapt_commands(ui: Terminal, text: str) -> str:
     """Return a text whose commands reach the selected lab, and whose log exists on this host.
 
     Hints are written for an installed host. In a lab, their commands would reach that host's own node.
     The output of --json stays as it is, like that of the API.
     """
-    if context.json:
+    if ui.json:
         return text
-    text = _JOURNAL.sub(lambda found: _read_log(context, found), text)
-    if not context.options["node"] or "--help" in text:
+    text = _JOURNAL.sub(lambda found: _read_log(ui, found), text)
+    if not ui.node or "--help" in text:
         return text
     if any(found["word"] in _OWN_HOST for found in _COMMAND.finditer(text)):
         return f"{text} (on a real host; not in a lab)"
-    return _COMMAND.sub(lambda found: _in_lab(context, found), text)
+    return _COMMAND.sub(lambda found: _in_lab(ui, found), text)
 
 
-def _in_lab(context: CommandContext, found: re.Match[str]) -> str:
-    lab, node, word = context.lab_name, found["node"] or context.options["node"], found["word"]
-    is_command = word in GROUP_WORDS or (word,) in BY_WORDS
+def _in_lab(ui: Terminal, found: re.Match[str]) -> str:
+    lab, node, word = ui.lab_name, found["node"] or ui.node or "", found["word"]
+    is_command = word in ROOT.all_members() or word in ROOT.aliases
     if word == "lab" or not is_command or (found["node"] and not _LAB_NODE.fullmatch(node)):
         return found[0]
     if word in ("start", "stop", "restart"):
@@ -113,17 +120,17 @@ def _in_lab(context: CommandContext, found: re.Match[str]) -> str:
     return f"clusterctl{'' if lab == layout.DEFAULT else f' --lab {lab}'} --node {node} {word}"
 
 
-def _read_log(context: CommandContext, found: re.Match[str]) -> str:
+def _read_log(ui: Terminal, found: re.Match[str]) -> str:
     """Return the command that reads the daemon's log, which is a file in a lab and without systemd."""
     from clusterd.admin.processes import detached, service
     from clusterd.state.node_paths import node_paths
 
     read = f"grep {found['word']}" if found["word"] else "tail"
-    if selected := context.options["node"]:
+    if selected := ui.node:
         node = found["node"] if _LAB_NODE.fullmatch(found["node"] or "") else selected
-        lab = layout.load_existing(context.lab_name)
+        lab = layout.load_existing(ui.lab_name)
         return f"{read} {lab.node_dir(lab.node(node))}/clusterd.log"
     if service.has_systemd():
         return found[0]
     where = f"on {found['node']}: " if found["node"] else ""
-    return f"{where}{read} {detached.log_path(node_paths(None, None, context.socket()), 'clusterd')}"
+    return f"{where}{read} {detached.log_path(node_paths(None, None, ui.socket()), 'clusterd')}"

@@ -7,19 +7,18 @@ it fails.
 
 from __future__ import annotations
 
+import json
 import sys
-from typing import TYPE_CHECKING, NoReturn, cast
+from collections.abc import Callable
+from typing import NoReturn
+
+import click
 
 from clusterd.cli.output import OutputLost, final_status, print_error, write
-from clusterd.cli.parse import Parsed, UsageProblem, parse
+from clusterd.cli.parse import UsageProblem, parse
 from clusterd.cli.process import run_and_exit
-from clusterd.host import extensions
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from clusterd.cli.context import CommandContext
-    from clusterd.client import ClientError
+from clusterd.cli.terminal import Terminal
+from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, changes
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C."""
@@ -53,90 +52,59 @@ def main(argv: list[str] | None = None) -> int:
 
 
 def _run(arguments: list[str]) -> int:
+    ui = Terminal()
     try:
-        parsed = parse(arguments)
+        return _parse_and_run(arguments, ui)
     except UsageProblem as problem:
-        return _print_usage_problem(arguments, problem)
-    from clusterd.client.errors import ClientError
-
-    try:
-        return _run_parsed(parsed)
+        if "--json" not in arguments and problem.page:
+            write(problem.page + "\n")
+        return _print_failure(problem, "--json" in arguments)
     except ClientError as error:
-        return _print_failure(error, bool(parsed.options["json"]))
+        return _print_failure(error, ui.json)
 
 
 def call(words: list[str]) -> int:
     """Run one command line for another program and return its exit status. Raises ClientError if the command fails."""
-    from clusterd.client.errors import UsageError
-
-    try:
-        return _run_parsed(parse(words))
-    except UsageProblem as problem:
-        raise UsageError(str(problem), problem.hint) from None
+    return _parse_and_run(words, Terminal())
 
 
-def _run_parsed(parsed: Parsed) -> int:
+def _parse_and_run(arguments: list[str], ui: Terminal) -> int:
     """Run a command or print its help. Every expected error is raised as a ClientError."""
-    if parsed.command is None:
-        return _print_help_or_version(parsed)
-    from clusterd.cli.context import CommandContext
-    from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, UsageError, changes
-
-    context, before = CommandContext(parsed.values, parsed.options), changes.made
     try:
-        return _function(f"{parsed.command.package}.{parsed.command.run}")(context)
+        with parse(arguments, ui) as context:
+            return run_with_hints(ui, lambda: context.command.invoke(context))
+    except click.exceptions.Exit as done:  # after --help or --version
+        return done.exit_code
+    except ModuleNotFoundError as error:
+        text = f"this command needs a node, but this host only has the arbiter, without {error.name}"
+        raise UsageProblem(
+            text, "run `clusterctl qnetd status`, or install clusterd to make this host a node"
+        ) from error
+
+
+def run_with_hints(ui: Terminal, command: Callable[[], int | None]) -> int:
+    """Run a command and return its exit status. Raises ClientError, with a hint that works in the present state."""
+    before = changes.made
+    try:
+        return command() or 0
     except ClientError as error:
         if error.code in _UNCHANGED and changes.made != before:
             hint = "earlier steps of this command have made changes: check the result before running it again"
             raise OutcomeUnknown(error.message, hint, error.node) from error
         from clusterd.cli.hints import adapt_commands, hint_for
 
-        error.hint = adapt_commands(context, hint_for(context, error))
-        error.message = adapt_commands(context, error.message)
+        error.hint = adapt_commands(ui, hint_for(ui, error))
+        error.message = adapt_commands(ui, error.message)
         raise
     except BrokenPipeError:
         raise
     except OSError as error:  # from a local file: no permission, disk full
         where = f"{error.filename}: " if error.filename else ""
         raise Failed(f"{where}{error.strerror or error}") from error
-    except ModuleNotFoundError as error:
-        text = f"this command needs a node, but this host only has the arbiter, without {error.name}"
-        hint = "run `clusterctl qnetd status`, or install clusterd to make this host a node"
-        raise UsageError(text, hint) from error
-
-
-def _function(reference: str) -> Callable[[CommandContext], int]:
-    return cast("Callable[[CommandContext], int]", extensions.load(reference))
-
-
-def _print_help_or_version(parsed: Parsed) -> int:
-    if parsed.options["version"]:
-        from clusterd import __version__, build
-
-        as_json = f'{{"version": "{__version__}", "build": "{build()}"}}'
-        text = as_json if parsed.options["json"] else f"clusterctl {__version__} ({build()})"
-    else:
-        from clusterd.cli.help import page
-
-        text = page(parsed.topic)
-    write(text + "\n")
-    return 0
-
-
-def _print_usage_problem(arguments: list[str], problem: UsageProblem) -> int:
-    from clusterd.client.errors import UsageError
-
-    if "--json" not in arguments and problem.topic is not None:
-        from clusterd.cli.help import page
-
-        write(page(problem.topic) + "\n")
-    return _print_failure(UsageError(str(problem), problem.hint), "--json" in arguments)
 
 
 def _print_failure(error: ClientError, as_json: bool) -> int:
     """Print one line on stderr and, with --json, the error object on stdout. Return the exit status."""
-    import json
-
     if as_json:
         write(json.dumps({"error": error.as_dict()}) + "\n")
     print_error(error.summary, error.hint)

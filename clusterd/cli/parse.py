@@ -1,180 +1,115 @@
-"""Parses command lines according to the command table. Options may appear anywhere; `--` ends them."""
+"""Parses a command line with click, and words its errors. Options may appear anywhere; `--` ends them."""
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Iterable
 
-from clusterd.cli.grammar import BY_WORDS, COMMANDS, GLOBAL_OPTIONS, GROUP_WORDS, Argument, Command, Option
+import click
+
+from clusterd.cli.declare import HELP, VERSION, Argument, Command, Group
+from clusterd.cli.root import ROOT
+from clusterd.cli.terminal import Terminal
+from clusterd.client.errors import UsageError
 
 _SECRETS = ("--token", "--code", "--password", "--passphrase")
 
 
-class UsageProblem(Exception):  # noqa: N818  its text is printed for the user
-    """Raised for an invalid command line.
+class UsageProblem(UsageError):  # noqa: N818  its text is printed for the user
+    """Raised for an invalid command line. Its hint is the command that prints the matching help.
 
-    hint:  the command that prints the matching help.
-    topic: if the command is missing, the words that select the help page to print: () or a command group.
+    page: the help to print first, if the command is missing.
     """
 
-    def __init__(self, message: str, hint: str, topic: tuple[str, ...] | None = None) -> None:
-        super().__init__(message)
-        self.hint = hint
-        self.topic = topic
+    page = ""
 
 
-class Parsed(NamedTuple):
-    """A parsed command line.
+def parse(arguments: list[str], ui: Terminal | None = None) -> click.Context:
+    """Parse the arguments after the program's name, and return the command's context. `ui` gets the global options.
 
-    command: None if only help or the version was requested.
-    topic:   the words that select the help page.
-    values:  the command's arguments and options by name.
-    options: the global options by name.
+    Raises UsageProblem, or click's Exit after printing the help or the version.
     """
-
-    command: Command | None
-    topic: tuple[str, ...]
-    values: dict[str, Any]
-    options: dict[str, Any]
-
-
-def parse(argv: list[str]) -> Parsed:
-    """Parse the arguments after the program's name. Raises UsageProblem."""
-    words, before, after = _words(argv)
-    rest = before + after
-    if words[:1] == ("help",):
-        return Parsed(None, (*words[1:], *rest), {}, dict.fromkeys(o.name for o in GLOBAL_OPTIONS))
-    command = BY_WORDS.get(words)
-    own = command.own if command else ()
-    known = (*(o for o in GLOBAL_OPTIONS if o.name not in own), *(command.options if command else ()))
-    given, positional = _split(after if own else rest, known, _name(words))
-    options = {option.name: given.pop(option.name, None) for option in GLOBAL_OPTIONS if option.name not in own}
-    if own:  # before the command's name, these options are global
-        earlier, _ = _split(before, GLOBAL_OPTIONS, _name(words))
-        options = options | dict.fromkeys(own) | earlier
-    if options["help"] or options["version"]:
-        return Parsed(None, words, {}, options)
-    if command is None:
-        raise _unknown_command(words)
-    values = {option.name: given.get(option.name, option.default) for option in command.options}
-    for option in command.options:
-        if option.required and option.name not in given:
-            raise _problem(f"{command.words}: missing option --{option.name}", command.words)
-    values.update(_convert_arguments(command, positional))
-    return Parsed(command, words, values, options)
+    context = click.Context(ROOT, info_name="clusterctl", obj=ui or Terminal())
+    context.meta["arguments"] = arguments
+    rest = _parse_into(context, arguments)
+    while isinstance(group := context.command, Group):
+        word, command, rest = group.resolve_command(context, rest)
+        if command is None:
+            raise _no_command(context, group, word, rest)
+        context = click.Context(command, context, word)
+        rest = _parse_into(context, rest)
+    if rest:
+        raise _problem(context, f"{_typed(context)}: unexpected argument {rest[0]!r}")
+    return context
 
 
-def _words(argv: list[str]) -> tuple[tuple[str, ...], list[str], list[str]]:
-    """Split the arguments into the command's words, the options before its last word, and the rest."""
-    words: list[str] = []
-    rest: list[str] = []
-    takes_value = {f"--{option.name}" for option in GLOBAL_OPTIONS if option.metavar}
-    index = 0
-    while index < len(argv):
-        word = argv[index]
-        if word in takes_value and index + 1 < len(argv):
-            rest += argv[index : index + 2]
-            index += 2
-        elif word.startswith("-"):
-            rest.append(word)
-            index += 1
-        else:
-            words.append(word)
-            index += 1
-            if word not in GROUP_WORDS or len(words) == 2:
-                break
-    return tuple(words), rest, argv[index:]
-
-
-def _split(rest: list[str], known: tuple[Option, ...], where: str) -> tuple[dict[str, Any], list[str]]:
-    long = {f"--{option.name}": option for option in known}
-    short = {f"-{option.short}": option for option in known if option.short}
-    flags = {name: option for name, option in short.items() if not option.metavar}
-    given: dict[str, Any] = {}
-    positional: list[str] = []
-    index = 0
-    while index < len(rest):
-        word = rest[index]
-        index += 1
-        if word == "--":
-            positional += rest[index:]
-            break
-        if word == "-" or not word.startswith("-"):
-            positional.append(word)
-            continue
-        if len(word) > 2 and all(f"-{letter}" in flags for letter in word[1:]):  # `-in` is `-i -n`
-            given.update((flags[f"-{letter}"].name, True) for letter in word[1:])
-            continue
-        name, equals, value = word.partition("=")
-        option = long.get(name) or short.get(word)
-        if option is None and name in _SECRETS and f"{name}-file" in long:
-            text = f"{name} is refused, because all users of this host can read command lines"
-            raise _problem(f"{text}: use {name}-file FILE, or `{name}-file -` for stdin", where)
-        if option is None:
-            raise _problem(f"unknown option: {name}{_suggestion(name, [*long, *short])}", where)
-        if not option.metavar:
-            if equals:
-                raise _problem(f"{name} does not take a value", where)
-            given[option.name] = True
-            continue
-        if not equals:
-            if index == len(rest):
-                raise _problem(f"{name} requires a value: {option.metavar}", where)
-            value = rest[index]
-            index += 1
-        converted = _convert(name, option, value, where)
-        if option.many:
-            given.setdefault(option.name, []).append(converted)
-        else:
-            given[option.name] = converted
-    return given, positional
-
-
-def _convert_arguments(command: Command, positional: list[str]) -> dict[str, Any]:
-    values: dict[str, Any] = {}
-    left = list(positional)
-    for argument in command.arguments:
-        if not left:
-            if argument.required:
-                raise _problem(f"{command.words}: missing argument {argument.name} ({argument.help})", command.words)
-            values[argument.name] = None
-        elif argument.many:
-            values[argument.name] = [_convert(argument.name, argument, text, command.words) for text in left]
-            left = []
-        else:
-            values[argument.name] = _convert(argument.name, argument, left.pop(0), command.words)
-    if left:
-        raise _problem(f"{command.words}: unexpected argument {left[0]!r}", command.words)
-    return values
-
-
-def _convert(name: str, parameter: Argument | Option, text: str, where: str) -> Any:
+def _parse_into(context: click.Context, arguments: list[str]) -> list[str]:
+    """Store the values of one group or command in its context, and return the remaining arguments."""
     try:
-        return parameter.convert(text)
-    except ValueError as error:
-        raise _problem(f"{name}: invalid value {text!r}: {error}", where) from None
+        return context.command.parse_args(context, list(arguments))
+    except click.UsageError as error:
+        raise _problem(context, _describe(context, error)) from None
 
 
-def _unknown_command(words: tuple[str, ...]) -> UsageProblem:
-    if not words:
-        return UsageProblem("missing command", "clusterctl --help", topic=())
-    if words[0] in GROUP_WORDS and len(words) == 1:
-        return UsageProblem(f"{words[0]}: missing command", f"clusterctl {words[0]} --help", topic=words)
-    if words[0] in GROUP_WORDS:
-        siblings = [command.words.split()[1] for command in COMMANDS if command.words.startswith(words[0] + " ")]
-        return _problem(f"unknown command: {words[0]} {words[1]}{_suggestion(words[1], siblings)}", words[0])
-    return _problem(f"unknown command: {words[0]}{_suggestion(words[0], [c.words.split()[0] for c in COMMANDS])}", "")
+def _describe(context: click.Context, error: click.UsageError) -> str:
+    """Return click's error as one line, in words that do not depend on click's version."""
+    options = {flag: one for one in context.command.get_params(context) for flag in one.opts if flag.startswith("-")}
+    match error:
+        case click.NoSuchOption(option_name=name) if name in _SECRETS and f"{name}-file" in options:
+            text = f"{name} is refused, because all users of this host can read command lines"
+            return f"{text}: use {name}-file FILE, or `{name}-file -` for stdin"
+        case click.NoSuchOption(option_name=name):
+            return f"unknown option: {name}{_suggestion(name, options)}"
+        case click.BadOptionUsage(option_name=name) if name in options:
+            value = options[name].metavar
+            return f"{name} requires a value: {value}" if value else f"{name} does not take a value"
+        case click.MissingParameter(param=Argument() as missing):
+            return f"{_typed(context)}: missing argument {missing.human_readable_name} ({missing.help})"
+        case click.MissingParameter(param=click.Option() as missing_option):
+            return f"{_typed(context)}: missing option {max(missing_option.opts, key=len)}"
+        case click.BadParameter(param=click.Parameter() as bad):
+            return (
+                f"{bad.human_readable_name if isinstance(bad, Argument) else max(bad.opts, key=len)}: {error.message}"
+            )
+    return error.format_message()
 
 
-def _suggestion(word: str, candidates: list[str]) -> str:
+def _no_command(context: click.Context, group: Group, word: str | None, rest: list[str]) -> UsageProblem:
+    """Return the error for a missing or unknown command, unless the group's help or the version was requested."""
+    for option in (VERSION, HELP):
+        if option.callback and not set(option.opts).isdisjoint(rest):
+            option.callback(context, option, True)
+    typed = _typed(context)
+    if word is not None:
+        return _problem(context, f"unknown command: {f'{typed} {word}'.lstrip()}{_suggest_command(group, word)}")
+    if rest:
+        flags = [flag for one in (*group.get_params(context), HELP, VERSION) for flag in one.opts]
+        name = rest[0].partition("=")[0]
+        return _problem(context, f"unknown option: {name}{_suggestion(name, flags)}")
+    from clusterd.cli.help import page
+
+    problem = _problem(context, f"{typed}: missing command".removeprefix(": "))
+    problem.page = page(group)
+    return problem
+
+
+def _suggest_command(group: Group, word: str) -> str:
+    """Return the suggestion for an unknown word. An alias is suggested in its current words."""
+    current = {alias: words for alias, words in group.aliases.items() if ":" not in words}
+    return _suggestion(word, [*group.all_members(), *current], current)
+
+
+def _suggestion(word: str, known: Iterable[str], current: dict[str, str] | None = None) -> str:
     from clusterd.cli.suggestions import suggest
 
-    near = suggest(word, candidates)
-    return f" (did you mean {near}?)" if near else ""
+    near = suggest(word, known)
+    return f" (did you mean {(current or {}).get(near, near)}?)" if near else ""
 
 
-def _name(words: tuple[str, ...]) -> str:
-    return " ".join(words)
+def _typed(context: click.Context) -> str:
+    """Return the command's words as the user has typed them."""
+    return f"{_typed(context.parent)} {context.info_name}".lstrip() if context.parent else ""
 
 
-def _problem(message: str, words: str) -> UsageProblem:
-    return UsageProblem(message, f"clusterctl {words} --help".replace("  ", " "))
+def _problem(context: click.Context, message: str) -> UsageProblem:
+    assert isinstance(context.command, Command)
+    return UsageProblem(message, " ".join(["clusterctl", *context.command.words.split(), "--help"]))

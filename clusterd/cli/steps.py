@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from clusterd.cli.context import CommandContext
 from clusterd.cli.output import for_terminal, printable, styled
+from clusterd.cli.terminal import Terminal
 from clusterd.client import Client, Failed, UsageError
 
 MAX_PASSWORD = 128  # characters
@@ -18,7 +18,7 @@ class Steps:
     Call the object with a sentence that describes the completed step.
     """
 
-    def __init__(self, context: CommandContext) -> None:
+    def __init__(self, context: Terminal) -> None:
         self._context = context
         self.done: list[str] = []
         self.warnings: list[str] = []

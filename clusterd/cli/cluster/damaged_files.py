@@ -5,14 +5,15 @@ from __future__ import annotations
 import time
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
+from typing import Any, cast
 
 from cfs.io.generations import StoreBusy
 from clusterd.admin.importing import programs, progress
 from clusterd.admin.processes import service
-from clusterd.cli.context import CommandContext
 from clusterd.cli.hints import adapt_commands
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, confirm
+from clusterd.cli.terminal import Terminal
 from clusterd.client import Conflict, Failed
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
@@ -30,13 +31,13 @@ CONFIRMED = 0
 class StoppedNode:
     """The node that a command line selects: this host's own, or one of a lab."""
 
-    def __init__(self, context: CommandContext) -> None:
+    def __init__(self, context: Terminal) -> None:
         """Raises NotFound if the lab or its node does not exist."""
         self._place = node_paths(None, None, DEFAULT_SOCKET)
-        self._lab = layout.load_existing(context.lab_name) if context.options["node"] else None
+        self._lab = layout.load_existing(context.lab_name) if context.node else None
         self.files = NodeFiles(self._place.config, self._place.state)
         if self._lab is not None:
-            self._id = node = self._lab.node(context.options["node"])
+            self._id = node = self._lab.node(context.node or "")
             folder = Path(self._lab.node_dir(node))
             self.files = NodeFiles(Path(self._lab.config(node)), folder / "state", str(node), folder / "authkey")
 
@@ -105,12 +106,12 @@ class StoppedNode:
             actions.start(self._lab, [self._id], deadline, waiting.Progress(lambda _: None))
 
 
-def recover(context: CommandContext, node: StoppedNode, found: list[Damage]) -> int:
+def recover(context: Terminal, node: StoppedNode, found: list[Damage]) -> int:
     """Repair the files and start the daemon. A repair that loses something needs a confirmation."""
     losses = [one.loss for one in found if one.loss]
     plan = [_describe(one) for one in found]
     rows = [{"file": str(one.path), "problem": one.text, "may_be_missing": one.loss or None} for one in found]
-    if context["dry-run"]:
+    if cast(Any, context)["dry-run"]:
         then = "To repair this and start clusterd, run: clusterctl recover" + f" --yes {CONFIRMED}" * bool(losses)
         lines = [*plan, then] if all(one.content is not None for one in found) else plan
         context.print_answer({"needed": True, "damaged": rows}, lambda: adapt_commands(context, "\n".join(lines)))
@@ -120,7 +121,7 @@ def recover(context: CommandContext, node: StoppedNode, found: list[Damage]) -> 
             raise Failed(one.text, one.advice)
     if losses:
         context.print_note("\n".join(plan))
-        confirm("Continue without this state? (yes/no)", context["yes"] == CONFIRMED, f"--yes {CONFIRMED}")
+        confirm("Continue without this state? (yes/no)", cast(Any, context)["yes"] == CONFIRMED, f"--yes {CONFIRMED}")
     steps = Steps(context)
     try:
         node.repair(found, steps)

@@ -1,4 +1,4 @@
-"""`status`, `quorum`, `wait-quorum`, `nodes`, `links` and `events`: show the state of the cluster."""
+"""`status`, `quorum`, `wait-quorum`, `node list`, `link list` and `events`: show the state of the cluster."""
 
 from __future__ import annotations
 
@@ -7,9 +7,13 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from clusterd.admin.full_status import full_status
-from clusterd.cli.context import CommandContext
+from clusterd.cli.declare import command
 from clusterd.cli.output import print_error, printable
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import SECONDS
 from clusterd.client import Client, Missed, NoDaemon, Timeout
 from clusterd.client.protocol import DEFAULT_TIMEOUT
 from clusterd.control.codes import EXIT_STATUS, KEPT_EVENTS
@@ -20,9 +24,14 @@ if TYPE_CHECKING:
 _POLL_INTERVAL = 0.05  # seconds, for wait-quorum
 
 
-def status(context: CommandContext) -> int:
-    """Print the state of the cluster. Return 0 if a daemon answers, even if the node is not quorate."""
-    with context.client() as client:
+@command
+def status(ui: Terminal) -> int:
+    """Show the cluster's state and all its problems.
+
+    The first line says whether the cluster is quorate, and which nodes may still fail. Problems follow, worst first.
+    Exits 0 if the daemon responds, even without quorum. In scripts, use `clusterctl quorum` instead.
+    """
+    with ui.client() as client:
         answer = full_status(client)
 
     def human() -> Any:
@@ -30,19 +39,22 @@ def status(context: CommandContext) -> int:
         from clusterd.cli.hints import adapt_commands
 
         for one in answer.get("problems", ()):
-            one["fix"] = one["fix"] and adapt_commands(context, one["fix"])
+            one["fix"] = one["fix"] and adapt_commands(ui, one["fix"])
         if "verdict" in answer:
-            answer["verdict"] = adapt_commands(context, answer["verdict"])
+            answer["verdict"] = adapt_commands(ui, answer["verdict"])
         return render.status(answer)
 
-    context.print_answer(answer, human)
+    ui.print_answer(answer, human)
     return 0
 
 
-def nodes(context: CommandContext) -> int:
-    if context["usage"]:
-        return _usage(context)
-    with context.client() as client:
+@command
+@click.option("--usage", is_flag=True, help="show each node's CPU, memory and disk usage")
+def nodes(ui: Terminal, usage: bool) -> int:
+    """List all configured nodes, including offline ones."""
+    if usage:
+        return _usage(ui)
+    with ui.client() as client:
         answer = client.nodes()
 
     def human() -> Any:
@@ -50,11 +62,11 @@ def nodes(context: CommandContext) -> int:
 
         return render.nodes(answer["nodes"])
 
-    context.print_answer(answer, human)
+    ui.print_answer(answer, human)
     return 0
 
 
-def _usage(context: CommandContext) -> int:
+def _usage(ui: Terminal) -> int:
     """Print the latest resource usage of each node.
 
     If a node has not reported its usage in the last few minutes, print `-`, or null with --json.
@@ -63,7 +75,7 @@ def _usage(context: CommandContext) -> int:
 
     from cfs.node_status.metrics import NODE_KEY, NodeSample
 
-    with context.client() as client:
+    with ui.client() as client:
         answer = client.nodes()
         lines = [*client.metrics("pve-node-")["metrics"], *client.metrics(NODE_KEY)["metrics"]]
     samples = {line["node"]: NodeSample.parse(line["text"]) for line in lines}
@@ -78,12 +90,14 @@ def _usage(context: CommandContext) -> int:
 
         return render.usage(rows)
 
-    context.print_answer({"nodes": rows}, human)
+    ui.print_answer({"nodes": rows}, human)
     return 0
 
 
-def links(context: CommandContext) -> int:
-    with context.client() as client:
+@command
+def links(ui: Terminal) -> int:
+    """Show the state of the links to the other nodes."""
+    with ui.client() as client:
         answer = client.links()
 
     def human() -> Any:
@@ -91,48 +105,52 @@ def links(context: CommandContext) -> int:
 
         return render.links(answer)
 
-    context.print_answer(answer, human)
+    ui.print_answer(answer, human)
     return 0
 
 
-def quorum(context: CommandContext) -> int:
-    """Print the quorum verdict. Return 0 if the node is quorate, else 4. With --watch, return 0 after Ctrl-C."""
-    if context["watch"]:
-        return _watch_quorum(context)
-    with context.client() as client:
+@command
+@click.option("--watch", is_flag=True, help="keep running and print every change until Ctrl-C (exit 0)")
+def quorum(ui: Terminal, watch: bool) -> int:
+    """Show whether this node is quorate (exit 0) or not (exit 4)."""
+    if watch:
+        return _watch_quorum(ui)
+    with ui.client() as client:
         verdict = client.quorum()
-    context.print_answer(verdict, lambda: verdict_line(verdict))
+    ui.print_answer(verdict, lambda: verdict_line(verdict))
     if verdict["quorate"]:
         return 0
     print_error(f"not quorate: {verdict['reason']}")
     return EXIT_STATUS["NO_QUORUM"]
 
 
-def _watch_quorum(context: CommandContext) -> int:
-    context.prepare_stream()
+def _watch_quorum(ui: Terminal) -> int:
+    ui.prepare_stream()
     try:
-        for verdict in context.client().watch_quorum():
-            if context.json:
-                context.print_json(verdict)
+        for verdict in ui.client().watch_quorum():
+            if ui.json:
+                ui.print_json(verdict)
             else:
-                context.print(f"{_clock(verdict['time'])}  {verdict_line(verdict)}")
+                ui.print(f"{_clock(verdict['time'])}  {verdict_line(verdict)}")
     except KeyboardInterrupt:
         pass
     return 0
 
 
-def wait_quorum(context: CommandContext) -> int:
-    """Poll until this node is quorate. Keep waiting if no daemon answers or the lab node is stopped."""
-    deadline = time.monotonic() + context["timeout"] if context["timeout"] else math.inf
+@command
+@click.option("--timeout", metavar="S", type=SECONDS, help="give up after S seconds (exit 124); default: never")
+def wait_quorum(ui: Terminal, timeout: float | None) -> int:
+    """Wait until the daemon responds and this node is quorate."""
+    deadline = time.monotonic() + timeout if timeout else math.inf
     client: Client | None = None
     reason = ""
     while (left := deadline - time.monotonic()) > 0:
         try:
-            client = client or context.client()
+            client = client or ui.client()
             client.timeout = min(DEFAULT_TIMEOUT, left)
             verdict = client.quorum()
             if verdict["quorate"]:
-                context.print_answer(verdict, partial(verdict_line, verdict))
+                ui.print_answer(verdict, partial(verdict_line, verdict))
                 return 0
             reason = verdict["reason"]
         except NoDaemon as error:
@@ -141,30 +159,35 @@ def wait_quorum(context: CommandContext) -> int:
             ):  # the last attempt may have been too short
                 reason = error.message
         time.sleep(max(0.0, min(_POLL_INTERVAL, deadline - time.monotonic())))
-    raise Timeout(f"not quorate within {context['timeout']:g} s: {reason}")
+    raise Timeout(f"not quorate within {timeout:g} s: {reason}")
 
 
-def events(context: CommandContext) -> int:
-    """Print the past events that the daemon keeps. With --follow, continue with each new one until Ctrl-C."""
-    if context["follow"]:
-        return _follow_events(context)
-    with context.client() as client:
+@command
+@click.option("-f", "--follow", is_flag=True, help="continue with each new event until Ctrl-C")
+def events(ui: Terminal, follow: bool) -> int:
+    """Print membership, quorum, link, store and config events.
+
+    The daemon keeps the latest 200 events in memory. Its log has older events, except brief interruptions.
+    """
+    if follow:
+        return _follow_events(ui)
+    with ui.client() as client:
         answer = client.past_events()
-    context.print_answer(answer, lambda: "\n".join(map(_event_line, answer["events"])) or "no events")
+    ui.print_answer(answer, lambda: "\n".join(map(_event_line, answer["events"])) or "no events")
     return 0
 
 
-def _follow_events(context: CommandContext) -> int:
-    client, past = context.client(), KEPT_EVENTS
-    context.prepare_stream()
+def _follow_events(ui: Terminal) -> int:
+    client, past = ui.client(), KEPT_EVENTS
+    ui.prepare_stream()
     try:
         while True:
             try:
                 for event in client.events(past):
-                    if context.json:
-                        context.print_json(event)
+                    if ui.json:
+                        ui.print_json(event)
                     else:
-                        context.print(_event_line(event))
+                        ui.print(_event_line(event))
             except Missed as missed:  # the missed events are in the daemon's log
                 print_error(missed.message)
                 past = 0

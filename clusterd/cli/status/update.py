@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 from clusterd import __version__
 from clusterd.admin.active_config import load_active_config
 from clusterd.cli.cluster.restart import missing_nodes
-from clusterd.cli.context import CommandContext
+from clusterd.cli.declare import command
 from clusterd.cli.output import printable
+from clusterd.cli.terminal import Terminal
 from clusterd.client import Client, NotFound
 from clusterd.health import clock_report, running_version
 from clusterd.health.running_version import RunningVersion
@@ -29,12 +30,19 @@ FEATURES = {2: "locks, transactions, appends and mounts"}
 RESTART = "clusterctl restart"
 
 
-def status(context: CommandContext) -> int:
-    with context.client() as client:
+@command
+def status(ui: Terminal) -> int:
+    """Show the version of each node, and which to update next.
+
+    For each node: the version it runs or last reported, since when, the highest level of the files that it supports,
+    and whether the others keep quorum while it restarts. New features become active when all nodes support them.
+    Exits 0.
+    """
+    with ui.client() as client:
         answer = client.status()
         options = load_active_config(client, answer["node"]["id"]).quorum
         report = UpdateReport(answer, options, _running_versions(client, answer), __version__)
-    context.print_answer(report.answer(), report.text)
+    ui.print_answer(report.answer(), report.text)
     return 0
 
 

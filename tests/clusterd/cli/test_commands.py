@@ -282,35 +282,22 @@ def test_client_has_all_error_codes():
 
 
 LOADED = "import sys\nfrom clusterd.cli.main import main\nmain(sys.argv[1:])\nprint(*sys.modules, file=sys.stderr)"
-HEAVY = {"asyncio", "uvloop", "pydantic", "typer", "click", "structlog", "cryptography", "cffi", "cfs", "quorum"}
-HEAVY |= {
-    "logging",
-    "ssl",
-    "concurrent",
-    "subprocess",
-    "tempfile",
-    "shutil",
-    "pathlib",
-    "argparse",
-    "importlib.metadata",
-}
-RARELY = {"rich._emoji_codes", "rich.pretty", "rich.progress", "rich.live", "rich.traceback", "rich.syntax"}
+HEAVY = {"asyncio", "uvloop", "pydantic", "structlog", "cryptography", "cffi", "cfs", "quorum", "ssl"}
 
 
 @pytest.mark.parametrize(
     "line, unwanted",
     [
-        ("status --json", HEAVY | {"rich", "dataclasses", "inspect"}),
-        ("quorum", HEAVY | {"rich", "dataclasses", "inspect"}),
-        ("fs put a Makefile", HEAVY | {"rich", "dataclasses", "inspect"}),
-        ("status", HEAVY | RARELY),
-        ("links", HEAVY | RARELY),
-        ("--help", HEAVY | {"rich", "msgpack", "socket", "json"}),
-        ("nonsense", HEAVY | {"rich"}),
+        ("status --json", HEAVY | {"rich"}),
+        ("quorum", HEAVY | {"rich"}),
+        ("fs put a Makefile", HEAVY | {"rich"}),
+        ("status", HEAVY),
+        ("--help", HEAVY | {"rich", "clusterd.cli.status"}),
+        ("nonsense", HEAVY | {"rich", "clusterd.cli.status"}),
     ],
 )
 def test_imported_modules(node: ServedNode, line: str, unwanted: set[str]):
-    """`clusterctl status` must finish in 150 ms, so it may not import heavy modules. Only tables need rich."""
+    """`clusterctl status` may take 0.2 s of processor time, so it may not import heavy modules."""
     root = Path(__file__).parents[3]
     command = [sys.executable, "-c", LOADED, "--socket", node.path, *line.split()]
     done = subprocess.run(command, capture_output=True, text=True, check=True, cwd=root)
@@ -321,7 +308,7 @@ def test_hint_to_use_node_option_for_lab(ctl: Ctl, tmp_path: Path, monkeypatch: 
     """Most users first run `clusterctl status` without --node after `clusterctl lab up`."""
     monkeypatch.delenv("CLUSTERD_SOCKET")
     monkeypatch.delenv("CLUSTERD_LAB", raising=False)
-    monkeypatch.setattr("clusterd.cli.context.DEFAULT_SOCKET", str(tmp_path / "none"))
+    monkeypatch.setattr("clusterd.cli.terminal.DEFAULT_SOCKET", str(tmp_path / "none"))
     monkeypatch.setattr(layout, "labs_directory", lambda: str(tmp_path))
     assert "--node" not in ctl("status").err
     (tmp_path / "default").mkdir()

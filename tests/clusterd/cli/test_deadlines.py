@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.cli.grammar import COMMANDS
 from clusterd.cli.main import main
 from clusterd.cli.parse import parse
 from clusterd.cli.pvecm.__main__ import main as pvecm
 from clusterd.cli.pvecm.commands import COMMANDS as PVECM
+from clusterd.cli.root import ROOT as CLUSTERCTL
 from clusterd.client import Client, NoDaemon, Timeout
 from clusterd.control import frames, sockets
 from clusterd.host import local_arbiter as local_client
@@ -35,12 +35,13 @@ from tests.harness.processes import ROOT
 CERTIFICATE = PAIRS["member"].certificate.decode()
 FAST = "fs put a; lock run a --no-wait -- true; quorum --watch; api-token create a; guest start 100"
 OTHERS = """
-    status; quorum; wait-quorum --timeout 1; nodes; links; update status; events; events --follow; check-network;
-    explain quorum; explain failover; compat status; join-info; join-token; password --remove; delnode n3 --yes;
-    recover --yes 3; backup out --passphrase-file in; expected 2; reload; undo;
-    link add 2 n1=10.0.2.1 n2=10.0.2.2 n3=10.0.2.3; link change 0 --priority 2; link remove 1;
-    set-address n2 10.0.0.9; set-votes n2 2; set totem.token 3000; rename --cluster new; key rotate;
-    qdevice setup 127.0.0.1 --yes; qdevice status; qdevice remove --yes; fs cas a --revision 0; fs cat file;
+    status; quorum; wait-quorum --timeout 1; node list; link list; update status; events; events --follow;
+    link check; explain quorum; explain failover; compat status; join-info; node invite; password --remove;
+    node remove n3 --yes;
+    recover --yes 3; backup out --passphrase-file in; expected 2; config reload; config undo;
+    link add 2 n1=10.0.2.1 n2=10.0.2.2 n3=10.0.2.3; link set 0 --priority 2; link remove 1;
+    set-address n2 10.0.0.9; set-votes n2 2; config set totem.token 3000; rename --cluster new; key rotate;
+    arbiter setup 127.0.0.1 --yes; arbiter status; arbiter remove --yes; fs cas a --revision 0; fs cat file;
     fs edit file; fs ls; fs tree; fs grep x; fs stat file; fs rm file; fs mkdir d; fs mv file b; fs apply parts;
     fs watch; fs log; fs diff file; fs restore file --revision 1; fs outcome 00000000000000000000000000000000;
     fs discarded; log; log --follow; lock run a -- true; lock ctdb a; lock list; lock release a; value get a;
@@ -55,15 +56,15 @@ OTHERS = """
     qm destroy 100; qm migrate 100 n2; qm reset 100; qm shutdown 100; qm start 100; qm status 100; qm stop 100;
     certificate set pair; certificate show; certificate remove; qm terminal 100"""
 LINES = [[line.strip() for line in lines.split(";")] for lines in (FAST, OTHERS)]
-ON_THE_HOST = "create add updatecerts leave import restore install uninstall start stop restart web doctor lab qnetd"
+ON_THE_HOST = "create add join updatecerts leave import restore install uninstall start stop web doctor lab qnetd"
 """Commands that would change or examine this machine. They use the same clients, and `run_command`."""
-WITHOUT_DAEMON = "storage keygen identity manual completion help apiver"
+WITHOUT_DAEMON = "storage keygen identity manual completion help version apiver"
 PROGRAMS = {"pvecm": PVECM, "qm": QM}
 FOLLOWING = ("--watch", "--follow", "watch", "ctdb")  # asked to continue once the daemon has responded
 
 
 def test_the_table_has_every_command() -> None:
-    names = [command.words for command in COMMANDS]
+    names = [command.words for command in CLUSTERCTL.walk() if command.words != "node restart"]  # on the host
     names += [f"{program} {command.name}" for program, commands in PROGRAMS.items() for command in commands]
     exempt = {*ON_THE_HOST.split(), *WITHOUT_DAEMON.split()}
     names = [name for name in names if name.removeprefix("pvecm ").split()[0] not in exempt and name != "qm help"]
@@ -135,7 +136,7 @@ def test_a_command_of_a_silent_arbiter_ends(
 
 @pytest.mark.parametrize(("words", "seconds"), [([], 600), (["--wait", "30"], 30), (["--wait", "never"], None)])
 def test_a_restart_waits_without_a_limit_only_on_request(words: list[str], seconds: float | None) -> None:
-    assert parse(["restart", *words]).values["wait"] == seconds
+    assert list(parse(["node", "restart", *words]).params.values()) == [seconds]
 
 
 @pytest.mark.parametrize(("answered", "error"), [(1, NoDaemon), (2, Timeout)])

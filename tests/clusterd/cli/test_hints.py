@@ -61,7 +61,7 @@ def test_the_way_to_quorum(members: list[int], quorate: bool, removed: Any, hint
 @pytest.mark.parametrize("kind", [NoDaemon, NoQuorum])
 def test_a_hint_about_an_earlier_attempt_is_not_replaced(kind: type[ClientError], node: ServedNode, monkeypatch: Any):
     monkeypatch.delenv("CLUSTERD_SOCKET", raising=False)
-    monkeypatch.setattr("clusterd.cli.context.DEFAULT_SOCKET", node.path)
+    monkeypatch.setattr("clusterd.cli.terminal.DEFAULT_SOCKET", node.path)
     error = kind("failed", "an earlier attempt may have made the change", errno="EROFS", reason="exited")
     assert hint_for(context(lab="none"), error) == error.hint
 

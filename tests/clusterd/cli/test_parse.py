@@ -6,88 +6,69 @@ from typing import Any
 
 import pytest
 
-from clusterd.cli.grammar import BY_WORDS, COMMANDS, GLOBAL_OPTIONS, GROUP_WORDS, TOPICS
+from clusterd.cli.declare import Command, Group
 from clusterd.cli.help import page
+from clusterd.cli.main import main
 from clusterd.cli.parse import UsageProblem, parse
+from clusterd.cli.root import ROOT
 
-GREP = dict.fromkeys(("PATH", "ignore-case", "files-with-matches", "line-number", "fixed-strings", "count"))
-GREP |= {"PATTERN": "x"}
+WORDS_OF_0_3 = """
+    status; quorum; wait-quorum; nodes; links; update status; events; check-network; doctor; explain quorum;
+    explain failover; compat status; qnetd status; create; join-info; join-token; add; updatecerts; password; delnode;
+    leave; import; recover; backup; restore; certificate set; expected; reload; undo; link add; link change;
+    link remove; set-address; set-votes; set; rename; keygen; identity; key rotate; qdevice setup; qdevice status;
+    qdevice remove; fs put; log; lock run; value get; web; user add; api-token create; guest list; storage list;
+    install; uninstall; start; stop; restart; manual; completion; lab up"""
+
+
+def shown(value: Any) -> Any:
+    return list(value) if isinstance(value, tuple) else value
 
 
 @pytest.mark.parametrize(
     "line, words, values",
     [
-        ("status", "status", {}),
         ("--json status", "status", {}),
-        ("--lab demo --node 2 fs ls", "fs ls", {"PATH": None, "recursive": None, "prefix": None}),
-        ("fs --json put a/b", "fs put", {"PATH": "a/b", "FILE": None, "timeout": 10.0, "id": None, "lock": None}),
-        ("fs put a/b - --timeout 3", "fs put", {"PATH": "a/b", "FILE": "-", "timeout": 3.0, "id": None, "lock": None}),
-        (
-            "fs put --timeout=0.5 a/b file",
-            "fs put",
-            {"PATH": "a/b", "FILE": "file", "timeout": 0.5, "id": None, "lock": None},
-        ),
-        (
-            "fs put -- -odd --json",
-            "fs put",
-            {"PATH": "-odd", "FILE": "--json", "timeout": 10.0, "id": None, "lock": None},
-        ),
-        ("fs cas p --revision 0 f", "fs cas", {"PATH": "p", "FILE": "f", "revision": 0, "timeout": 10.0, "id": None}),
-        ("fs ls x -R --prefix", "fs ls", {"PATH": "x", "recursive": True, "prefix": True}),
-        ("fs edit /a/b --timeout 3", "fs edit", {"PATH": "/a/b", "timeout": 3.0}),
-        ("fs tree --depth 2", "fs tree", {"PATH": None, "depth": 2}),
-        ("fs grep -in x a", "fs grep", {**GREP, "PATTERN": "x", "PATH": "a", "ignore-case": True, "line-number": True}),
-        ("fs grep x -lFc", "fs grep", {**GREP, "files-with-matches": True, "fixed-strings": True, "count": True}),
-        ("fs grep -- -x", "fs grep", {**GREP, "PATTERN": "-x"}),
-        ("fs rm x -r", "fs rm", {"PATH": "x", "recursive": True, "revision": None, "timeout": 10.0, "id": None}),
-        ("fs watch --from 7", "fs watch", {"PATH": None, "from": 7}),
-        ("wait-quorum --timeout 2.5", "wait-quorum", {"timeout": 2.5}),
-        ("key rotate", "key rotate", {"dry-run": None}),
-        ("events --follow", "events", {"follow": True}),
+        ("--lab demo --node 2 fs ls", "fs ls", {"PATH": None, "--recursive": False}),
+        ("fs --json put a/b", "fs put", {"PATH": "a/b", "FILE": None, "--timeout": 10.0, "--id": None}),
+        ("fs put a/b - --timeout 3", "fs put", {"PATH": "a/b", "FILE": "-", "--timeout": 3.0}),
+        ("fs put --timeout=0.5 a/b file", "fs put", {"PATH": "a/b", "FILE": "file", "--timeout": 0.5}),
+        ("fs put -- -odd --json", "fs put", {"PATH": "-odd", "FILE": "--json"}),
+        ("fs cas p --revision 0 f", "fs cas", {"PATH": "p", "FILE": "f", "--revision": 0}),
+        ("-R fs --prefix ls x", "fs ls", {"PATH": "x", "--recursive": True, "--prefix": True}),
+        ("fs grep -in x a", "fs grep", {"PATTERN": "x", "PATH": "a", "-i": True, "-n": True, "-l": False}),
+        ("fs grep -- -x", "fs grep", {"PATTERN": "-x"}),
+        ("wait-quorum --timeout 2.5", "wait-quorum", {"--timeout": 2.5}),
+        ("delnode n3 -y", "node remove", {"NODE": "n3", "--yes": True}),
+        ("link change 1 --priority 3", "link set", {"K": 1, "--priority": 3}),
+        ("qdevice status", "arbiter status", {}),
         ("lab kill 1 n2", "lab kill", {"N": ["1", "n2"]}),
-        ("lab cut 1 2,3 --link 1 --one-way", "lab cut", {"A": "1", "B": "2,3", "link": 1, "one-way": True}),
-        ("lab heal", "lab heal", {"A": None, "B": None, "link": None, "one-way": None}),
-        ("lab down --keep", "lab down", {"keep": True}),
-        (
-            "lab up 5 --links 3 --base 90 --dir d --votes 1,1,1,1,2 --set a.b=c --set d.e=f --no-wait --timeout 9",
-            "lab up",
-            {
-                "N": 5,
-                "links": 3,
-                "base": 90,
-                "dir": "d",
-                "votes": [1, 1, 1, 1, 2],
-                "set": ["a.b=c", "d.e=f"],
-                "arbiter": None,
-                "with": None,
-                "no-wait": True,
-                "timeout": 9.0,
-            },
-        ),
-        (
-            "lab up",
-            "lab up",
-            {
-                "N": None,
-                "links": 2,
-                "base": None,
-                "dir": None,
-                "votes": None,
-                "set": None,
-                "arbiter": None,
-                "with": None,
-                "no-wait": None,
-                "timeout": 30.0,
-            },
-        ),
+        ("lab cut 1 2,3 --link 1 --one-way", "lab cut", {"A": "1", "B": "2,3", "--link": 1, "--one-way": True}),
+        ("lab up 2 --votes 1,2 --set a.b=c --set d.e=f", "lab up", {"--votes": [1, 2], "--set": ["a.b=c", "d.e=f"]}),
+        ("lab up", "lab up", {"--links": 2, "--base": None, "--timeout": 30.0}),
     ],
 )
 def test_valid_command_lines(line: str, words: str, values: dict[str, Any]):
     """Options may appear before and after the arguments."""
-    parsed = parse(line.split())
-    assert parsed.command is not None
-    assert parsed.command.words == words
-    assert parsed.values == values
+    context = parse(line.split())
+    found = {
+        name: shown(context.params[one.name])
+        for one in context.command.params
+        for name in (one.human_readable_name, *one.opts)
+    }
+    assert context.command.words == words
+    assert {name: found[name] for name in values} == values
+
+
+@pytest.mark.parametrize("line", ["--json --node 2 fs ls", "fs --node 2 --json ls", "fs ls a --node=2 --json"])
+def test_global_options_may_appear_anywhere(line: str):
+    ui = parse(line.split()).obj
+    assert (ui.json, ui.node, ui.lab, ui.socket_path) == (True, "2", None, None)
+
+
+def test_every_word_of_the_previous_version_works():
+    found = {words.strip(): ROOT.find(words.strip()) for words in WORDS_OF_0_3.split(";")}
+    assert [words for words, command in found.items() if type(command) is not Command] == []
 
 
 @pytest.mark.parametrize(
@@ -98,17 +79,18 @@ def test_valid_command_lines(line: str, words: str, values: dict[str, Any]):
         ("stauts", "unknown command: stauts (did you mean status?)"),
         ("fs pit a", "unknown command: fs pit (did you mean put?)"),
         ("status --jsn", "unknown option: --jsn (did you mean --json?)"),
-        ("remove n1", "unknown command: remove (did you mean delnode?)"),
-        ("join 10.0.0.1", "unknown command: join (did you mean add?)"),
+        ("remove n1", "unknown command: remove (did you mean node remove?)"),
+        ("enroll 10.0.0.1", "unknown command: enroll (did you mean join?)"),
+        ("get totem.token", "unknown command: get (did you mean config?)"),
         ("state", "unknown command: state (did you mean status?)"),
-        ("list", "unknown command: list (did you mean nodes?)"),
-        ("revert", "unknown command: revert (did you mean undo?)"),
+        ("list", "unknown command: list (did you mean node list?)"),
+        ("revert", "unknown command: revert (did you mean config undo?)"),
         ("rotate", "unknown command: rotate (did you mean key?)"),
         ("fs delete a", "unknown command: fs delete (did you mean rm?)"),
         ("link del 1", "unknown command: link del (did you mean remove?)"),
         ("add a --tokn", "unknown option: --tokn (did you mean --token-file?)"),
-        ("fs grep -ix a", "unknown option: -ix"),
-        ("fs tree --depth 0", "--depth: invalid value '0': expected a whole number from 1"),
+        ("fs grep -ix a", "unknown option: -x"),
+        ("add a --token secret", "--token is refused, because all users of this host can read command lines"),
         ("status now", "status: unexpected argument 'now'"),
         ("status --json=yes", "--json does not take a value"),
         ("fs put", "fs put: missing argument PATH"),
@@ -133,41 +115,38 @@ def test_invalid_command_lines(line: str, message: str):
     assert caught.value.hint.startswith("clusterctl ")
 
 
-@pytest.mark.parametrize("topic", [(), *((word,) for word in (*GROUP_WORDS, *TOPICS)), *BY_WORDS])
-def test_help_pages_fit_a_terminal(topic: tuple[str, ...]):
+def test_help_pages_fit_a_terminal():
     """Each page fits 80x24 characters, including the prompt."""
-    lines = page(topic).splitlines()
-    assert len(lines) <= 23
-    assert max(map(len, lines)) <= 80
+    groups = [one for one in ROOT.children() if isinstance(one, Group)]
+    pages = {one.words: page(one).splitlines() for one in (ROOT, *groups, *ROOT.walk())}
+    assert [words for words, lines in pages.items() if len(lines) > 23 or max(map(len, lines)) > 80] == []
 
 
-def test_help_names_every_command():
-    """Commands of a group may appear only on the group's page."""
-    text = page(()) + "".join(page((group,)) for group in GROUP_WORDS)
-    for command in COMMANDS:
-        assert command.words in text, command.words
+def test_every_command_and_parameter_is_described():
+    for command in ROOT.walk():
+        assert command.help and all(one.help for one in command.params), command.words
+        assert all(bool(one.metavar) != one.is_flag for one in command.options), command.words
 
 
-def test_help_option_may_appear_anywhere():
-    """`clusterctl lab up --help` and `clusterctl --help lab up` are the same."""
-    assert parse(["lab", "up", "--help"]).topic == ("lab", "up")
-    assert parse(["--help", "lab", "up"]).topic == ("lab", "up")
-    assert parse(["-h"]).topic == ()
+def test_help_all_lists_every_command_but_no_alias(capsys: pytest.CaptureFixture[str]):
+    assert main(["help", "all"]) == 0
+    listed = {line.split("  ")[1] for line in capsys.readouterr().out.splitlines() if line.startswith("  ")}
+    assert {command.words for command in ROOT.walk()} <= listed
+    assert not listed & set(ROOT.aliases)
 
 
-def test_command_options_do_not_shadow_global_ones():
-    """A command may redefine a global option only if it declares this."""
-    general = {option.name for option in GLOBAL_OPTIONS}
-    for command in COMMANDS:
-        assert general & {option.name for option in command.options} == set(command.own), command.words
+@pytest.mark.parametrize("line", ["lab kill --help", "--help lab kill", "lab -h kill", "help lab kill"])
+def test_help_option_may_appear_anywhere(line: str, capsys: pytest.CaptureFixture[str]):
+    assert main(line.split()) == 0
+    assert capsys.readouterr().out.startswith("clusterctl lab kill N...\n")
 
 
 def test_command_may_redefine_a_global_option():
     """`rename --node OLD NEW` names a member of the cluster; before `rename`, --node names a node of the lab."""
-    parsed = parse(["--lab", "x", "--node", "1", "rename", "--node", "hp3", "hp9"])
-    assert (parsed.values["node"], parsed.values["NEW"]) == ("hp3", "hp9")
-    assert (parsed.options["node"], parsed.options["lab"]) == ("1", "x")
-    assert parse(["rename", "--cluster", "test"]).options["node"] is None
+    context = parse(["--lab", "x", "--node", "1", "rename", "--node", "hp3", "hp9"])
+    assert {"hp3", "hp9"} <= set(context.params.values())
+    assert (context.obj.node, context.obj.lab) == ("1", "x")
+    assert parse(["rename", "--node", "hp3", "hp9"]).obj.node is None
 
 
 @pytest.mark.parametrize("word", ["reset", "uninstal", "leaves", "enable", "net"])

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.cli.grammar import COMMANDS
+from clusterd.cli.root import ROOT
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG
@@ -74,6 +74,7 @@ QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
     *("user list", "api-token list", "compat status", "certificate show", "storage list"),
+    *("help", "version"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""
@@ -83,9 +84,9 @@ OWN_CODES = ("fs ", "lock ", "lab ", "guest ")
 
 def test_every_command_is_listed() -> None:
     """A new command that sets a state must be safe to repeat, so it cannot be forgotten here."""
-    listed = [*HOST, *CLUSTER, *ACTIONS, *QUERIES]
-    words = [command.words for command in COMMANDS if not command.words.startswith(OWN_CODES)]
-    assert sorted(listed) == sorted(words)
+    listed = {ROOT.find(words) and ROOT.find(words).words for words in (*HOST, *CLUSTER, *ACTIONS, *QUERIES)}
+    words = {command.words for command in ROOT.walk() if not command.words.startswith(OWN_CODES)}
+    assert listed - set(ROOT.aliases) == words - set(ROOT.aliases)
 
 
 @pytest.mark.parametrize(

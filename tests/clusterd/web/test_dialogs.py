@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from starlette.requests import Request
 
-from clusterd.cli.grammar import BY_WORDS
+from clusterd.cli.root import ROOT
 from clusterd.client import AsyncClient, Client
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from clusterd.web.dialogs.table import DIALOGS
@@ -33,15 +33,15 @@ async def build(node: ServedNode, name: str) -> Dialog:
 @pytest.mark.parametrize("name", DIALOGS)
 async def test_a_dialog_matches_its_command(node: ServedNode, name: str):
     dialog = await build(node, name)
-    command = BY_WORDS[tuple(dialog.command.split())]
-    arguments = {argument.name: argument for argument in command.arguments}
-    options = {f"--{option.name}": option for option in command.options}
-    assert {argument.name for argument in command.arguments if argument.required} <= {f.name for f in dialog.fields}
+    command = ROOT.find(dialog.command)
+    arguments = {argument.human_readable_name: argument for argument in command.arguments}
+    options = {flag: option for option in command.options for flag in option.opts}
+    assert {name for name, argument in arguments.items() if argument.required} <= {f.name for f in dialog.fields}
     for field in dialog.fields:
         if field.is_option:
             assert (field.type == "checkbox") == (not options[field.name].metavar), field.name
         else:
-            assert arguments[field.name].many == (field.type == "words"), field.name
+            assert (arguments[field.name].nargs == -1) == (field.type == "words"), field.name
     assert dialog.previews == ("--dry-run" in options) and dialog.confirms == ("--yes" in options)
     assert dialog.repeatable == ("--id" in options)
 

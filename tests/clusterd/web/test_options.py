@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 from anyio.from_thread import start_blocking_portal
 
-from clusterd.cli.specs.config import COMMANDS
+from clusterd.cli.root import ROOT
 from clusterd.client import Client
 from clusterd.web.settings import SETTINGS, read_settings
 from tests.clusterd.conftest import ServedNode
@@ -42,9 +42,8 @@ def test_the_shown_value_is_one_that_can_be_chosen():
 
 def test_every_setting_is_a_known_key():
     """`clusterctl set` accepts each of them."""
-    (command,) = (command for command in COMMANDS if command.words == "set")
-    convert = command.arguments[0].convert
-    assert convert is not None and [convert(one.key) for one in SETTINGS] == [one.key for one in SETTINGS]
+    convert = ROOT.find("config set").arguments[0].type.parse
+    assert [convert(one.key) for one in SETTINGS] == [one.key for one in SETTINGS]
 
 
 def test_a_setting_is_changed_with_a_command(node: ServedNode):

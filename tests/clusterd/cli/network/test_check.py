@@ -63,7 +63,7 @@ def test_offline_node_is_not_a_network_problem(ctl: Ctl, node: ServedNode):
 def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """The hint explains how to create a cluster and how to measure without one."""
     monkeypatch.delenv("CLUSTERD_SOCKET")
-    monkeypatch.setattr("clusterd.cli.context.DEFAULT_SOCKET", str(tmp_path / "none"))
+    monkeypatch.setattr("clusterd.cli.terminal.DEFAULT_SOCKET", str(tmp_path / "none"))
     monkeypatch.setattr("clusterd.cli.hints.is_missing", lambda path: True)
     run = ctl("check-network")
     assert run.status == 3

@@ -1,0 +1,201 @@
+"""Extends click for clusterctl: global options in every position, groups that import on demand, described arguments.
+
+The arbiter runs this code with Debian 12's click 8.1.3, so use nothing newer. root.py shows how to add a command.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from clusterd.cli.output import write
+from clusterd.cli.values import LAB, LAB_NODE, LOCAL_FILE, Value
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+Function = Callable[..., Any]
+
+
+def _store(context: click.Context, option: click.Parameter, value: Any) -> None:
+    if isinstance(value, str) or value is True:
+        setattr(context.obj, str(option.name).removeprefix("global_"), value)
+
+
+def _global(flag: str, attribute: str, text: str, **settings: Any) -> click.Option:
+    """Return an option that sets an attribute of the Terminal, instead of a parameter of the command."""
+    return click.Option([flag, f"global_{attribute}"], help=text, expose_value=False, callback=_store, **settings)
+
+
+GLOBAL_OPTIONS = (
+    _global(
+        "--socket",
+        "socket_path",
+        "default: $CLUSTERD_SOCKET or /run/clusterd/clusterd.sock",
+        metavar="PATH",
+        type=LOCAL_FILE,
+    ),
+    _global("--node", "node", "id or name of the lab node to connect to", metavar="N", type=LAB_NODE),
+    _global("--lab", "lab", "name of the lab; default: $CLUSTERD_LAB or `default`", metavar="NAME", type=LAB),
+    _global("--json", "json", "print one JSON object per line", is_flag=True),
+)
+
+
+def _print_help(context: click.Context, option: click.Parameter, given: bool) -> None:
+    if given is True and not context.resilient_parsing:
+        from clusterd.cli.help import page
+
+        write(page(context.command) + "\n")
+        context.exit()
+
+
+def _print_version(context: click.Context, option: click.Parameter, given: bool) -> None:
+    if given is True and not context.resilient_parsing:
+        from clusterd.cli.help import version
+
+        context.obj.json = "--json" in context.meta["arguments"]  # it may not have been parsed yet
+        version.invoke(context)
+        context.exit()
+
+
+_EAGER: dict[str, Any] = {"is_flag": True, "is_eager": True, "expose_value": False}
+HELP = click.Option(["-h", "--help"], help="print help, also that of a command", callback=_print_help, **_EAGER)
+VERSION = click.Option(["--version"], help="print the version", callback=_print_version, **_EAGER)
+
+
+class Argument(click.Argument):
+    """A positional argument with a description."""
+
+    def __init__(self, param_decls: list[str], text: str, **settings: Any) -> None:
+        super().__init__(param_decls, **settings)
+        self.help = text
+
+    @property
+    def shown(self) -> str:
+        """The argument as shown in the usage line, such as `NAME...` or `[NAME]`."""
+        name = self.human_readable_name + ("..." if self.nargs == -1 else "")
+        return name if self.required else f"[{name}]"
+
+
+class Command(click.Command):
+    """A command whose function takes the Terminal first, and returns the exit status or None for 0.
+
+    If it declares an option with the name of a global one, the global meaning applies only before the command's name.
+    words: the command as typed, such as `fs put`. Its group sets them.
+    """
+
+    allow_extra_args = True  # parse.py reports them
+    words = ""
+
+    @property
+    def arguments(self) -> list[Argument]:
+        return [one for one in self.params if isinstance(one, Argument)]
+
+    @property
+    def options(self) -> list[click.Option]:
+        """The command's own options, including hidden ones."""
+        return [one for one in self.params if isinstance(one, click.Option)]
+
+    @property
+    def paragraphs(self) -> list[str]:
+        """The paragraphs of the docstring. The first one is the summary."""
+        return inspect.cleandoc(self.help or "").split("\n\n")
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        own = {flag for option in self.options for flag in option.opts}
+        return [*self.params, *(one for one in (*GLOBAL_OPTIONS, HELP, VERSION) if own.isdisjoint(one.opts))]
+
+    def invoke(self, ctx: click.Context) -> Any:
+        assert self.callback
+        return self.callback(ctx.obj, **ctx.params)
+
+
+class Group(Command, click.Group):
+    """Commands under one word. A command's module is imported only when the command is needed.
+
+    members: word -> a Group, or `module:function`. A module that starts with a dot is relative to clusterd.cli.
+    aliases: words that work, but are not shown -> the words that they stand for, or `module:function`.
+    """
+
+    ignore_unknown_options = True  # they belong to the command that follows
+
+    def __init__(self, text: str, members: Mapping[str, str | Group], aliases: Mapping[str, str] | None = None) -> None:
+        super().__init__(None, help=text, no_args_is_help=False)
+        self.members = dict(members)
+        self.aliases = dict(aliases or {})
+
+    def all_members(self) -> Mapping[str, str | Group]:
+        return self.members
+
+    def find(self, words: str) -> Command | None:
+        """Return the command or group with these words below this group, or None."""
+        word, _, rest = words.partition(" ")
+        target = self.members.get(word) or self.aliases.get(word) or self.all_members().get(word)
+        if target is None:
+            return None
+        if isinstance(target, str) and ":" not in target:
+            return self.find(f"{target} {rest}".strip())
+        found: Command = _load(target) if isinstance(target, str) else target
+        found.words = f"{self.words} {word}".strip()
+        if rest:
+            return found.find(rest) if isinstance(found, Group) else None
+        return found
+
+    def children(self) -> list[Command]:
+        """Return the commands and groups directly below this one, without aliases. This imports their modules."""
+        return [found for word in self.all_members() if (found := self.find(word))]
+
+    def walk(self) -> Iterator[Command]:
+        """Yield all commands below this group, without groups and aliases."""
+        for child in self.children():
+            yield from child.walk() if isinstance(child, Group) else [child]
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        return [*GLOBAL_OPTIONS]  # --help and --version go to the command that follows
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the global options before the next word, and leave the rest in `ctx.args`."""
+        return click.Command.parse_args(self, ctx, args)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.all_members())
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> Command | None:
+        return None if " " in cmd_name else self.find(cmd_name)
+
+    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
+        """Return the first word that is no option, its command, and the other arguments."""
+        for index, word in enumerate(args):
+            if not word.startswith("-"):
+                return word, self.get_command(ctx, word), args[:index] + args[index + 1 :]
+        return None, None, args
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Complete a word or an option. Unlike click's method, this does not import the commands."""
+        from click.shell_completion import CompletionItem
+
+        flags = [flag for option in (*GLOBAL_OPTIONS, HELP, VERSION) for flag in option.opts]
+        words = flags if incomplete.startswith("-") else self.all_members()
+        return [CompletionItem(word) for word in words if word.startswith(incomplete)]
+
+
+def _load(reference: str) -> Any:
+    from clusterd.cli import bridge
+
+    return bridge.find(f"clusterd.cli{reference}" if reference.startswith(".") else reference)
+
+
+def command(function: Function) -> Command:
+    """Turn a function into a command. Its docstring is the help: a summary of one line, then notes."""
+    return click.command(cls=Command)(function)
+
+
+def argument(name: str, text: str, kind: Value | None = None, **settings: Any) -> Callable[[Function], Function]:
+    """Declare a positional argument. `settings` are those of click.argument, such as `required=False` and `nargs=-1`.
+
+    name: the function's parameter. The help shows it in capitals, unless `metavar` is given.
+    """
+    return click.argument(name, cls=Argument, text=text, type=kind, **{"required": True, **settings})

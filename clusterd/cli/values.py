@@ -1,0 +1,123 @@
+"""Defines the types of arguments and options: how their text is checked, and how a shell completes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from clusterd.client import Client, ClientError
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+    from clusterd.cli.terminal import Terminal
+
+_COMPLETION_TIMEOUT = 0.5  # seconds to wait for the daemon
+
+
+class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
+    """The type of an argument or an option.
+
+    parse:    converts the text, also that of a default. Raises ValueError with the reason: "expected ...".
+    complete: takes the Terminal and the text typed so far, and returns possible values. They need not match the text.
+    """
+
+    name = "value"
+
+    def __init__(
+        self, parse: Callable[[str], Any] = str, complete: Callable[[Terminal, str], Iterable[str]] | None = None
+    ) -> None:
+        self.parse = parse
+        self.complete = complete
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return self.parse(value) if isinstance(value, str) else value
+        except ValueError as error:
+            self.fail(f"invalid value {value!r}: {error}", param, ctx)
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        """Return the matching values. Errors are not reported, because the user is still typing."""
+        from click.shell_completion import CompletionItem
+
+        if self is LOCAL_FILE:
+            return [CompletionItem(incomplete, type="file")]
+        try:
+            found = sorted(self.complete(ctx.obj, incomplete)) if self.complete else []
+        except (ClientError, OSError, ValueError):
+            return []
+        return [CompletionItem(word) for word in found if word.startswith(incomplete)]
+
+
+def number(low: int, high: int) -> Value:
+    """Return the type of whole numbers from `low` to `high`."""
+
+    def parse(text: str) -> int:
+        if not (text.isascii() and text.isdigit() and low <= int(text) <= high):
+            raise ValueError(f"expected a whole number from {low} to {high}")
+        return int(text)
+
+    return Value(parse)
+
+
+def one_of(*words: str) -> Value:
+    """Return the type that accepts only these words."""
+
+    def parse(text: str) -> str:
+        if text not in words:
+            raise ValueError(f"expected {', '.join(words[:-1])} or {words[-1]}")
+        return text
+
+    return Value(parse, lambda ui, typed: words)
+
+
+def _seconds(text: str) -> float:
+    try:
+        value = float(text)
+    except ValueError:
+        value = 0.0
+    if not 0 < value <= 3600:
+        raise ValueError("expected a number of seconds, greater than 0 and at most 3600")
+    return value
+
+
+def completion_client(ui: Terminal) -> Client:
+    """Return a client that gives up quickly, so that the shell does not hang."""
+    return Client(ui.socket(), timeout=_COMPLETION_TIMEOUT)
+
+
+def _tree_paths(ui: Terminal, typed: str) -> list[str]:
+    with completion_client(ui) as client:
+        return [row["path"] + "/" * (row["type"] == "dir") for row in client.ls(typed.rpartition("/")[0])["entries"]]
+
+
+def _members(ui: Terminal, typed: str) -> list[str]:
+    with completion_client(ui) as client:
+        return [node["name"] for node in client.nodes()["nodes"]]
+
+
+def _labs(ui: Terminal, typed: str) -> Iterable[str]:
+    from clusterd.lab import layout
+
+    return layout.lab_names()
+
+
+def _lab_nodes(ui: Terminal, typed: str) -> list[str]:
+    from clusterd.lab import layout
+
+    lab = layout.load(ui.lab_name)
+    return [word for ident in (lab.ids if lab else ()) for word in (str(ident), f"n{ident}")]
+
+
+SECONDS = Value(_seconds)
+REVISION = number(0, 2**63 - 1)
+LOCAL_FILE = Value()
+"""A file or directory on this host. The shell completes it."""
+TREE_PATH = Value(complete=_tree_paths)
+"""A path in the cluster's file tree."""
+MEMBER = Value(complete=_members)
+"""The name, id or address of a node of the cluster."""
+LAB = Value(complete=_labs)
+LAB_NODE = Value(complete=_lab_nodes)
