@@ -1,26 +1,103 @@
-"""Writes numbers, lists of names and the states of nodes as words."""
+"""Formats counts, lists, sizes, durations and times for people. Commands, pages and logs share these functions."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+import time
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
 _NUMBERS = ("none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve")
+_TIME_UNITS = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
 
 
 def number_word(count: int) -> str:
     return _NUMBERS[count] if count < len(_NUMBERS) else str(count)
 
 
-def join_names(names: Sequence[str], last: str = " and ") -> str:
-    """Return `n1, n2 and n3`, or the first three names and the number of other names if there are more than five."""
-    if len(names) > 5:
-        return f"{', '.join(names[:3])} and {len(names) - 3} more"
-    return last.join(filter(None, (", ".join(names[:-1]), names[-1])))
+def plural(count: int, noun: str, nouns: str = "") -> str:
+    """Return a count with its noun, such as `1 vote` or `2 votes`. nouns: the plural, if it is irregular."""
+    return f"{count} {noun if count == 1 else nouns or f'{noun}s'}"
+
+
+def join_names(names: Sequence[str], last: str = " and ", *, limit: int = 5, shown: int = 3) -> str:
+    """Return `n1, n2 and n3`. Of more than `limit` names, list the first `shown` and count the rest."""
+    if len(names) > limit:
+        return f"{', '.join(names[:shown])} and {len(names) - shown} more"
+    return last.join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
+def join_first(items: Sequence[object], limit: int = 10) -> str:
+    """Return the first `limit` items as a comma-separated list, which ends in `...` if there are more."""
+    return ", ".join(map(str, items[:limit])) + (", ..." if len(items) > limit else "")
+
+
+def label_list(noun: str, items: Sequence[object], limit: int = 10) -> str:
+    """Return `guest 100` or `guests 100, 101`. Long lists are shortened as in `join_first`."""
+    return f"{noun}{'s' * (len(items) != 1)} {join_first(items, limit)}"
+
+
+def format_ids(numbers: Iterable[int], empty: str = "-") -> str:
+    """Return all numbers as a comma-separated list, or `empty` if there are none."""
+    return ", ".join(map(str, numbers)) or empty
+
+
+def format_size(count: float, smallest: str = "B") -> str:
+    """Format a number of bytes, for example as `812 B` or `1.2 KiB`. smallest: the name of the unit below KiB."""
+    for unit in (smallest, "KiB", "MiB", "GiB"):
+        if abs(count) < 1024:
+            return f"{count:.0f} {unit}" if unit == smallest else f"{count:.1f} {unit}"
+        count /= 1024
+    return f"{count:.1f} TiB"
+
+
+def format_percent(share: float) -> str:
+    """Format a fraction as a percentage, such as `2 %`. Any value above zero is shown as at least `1 %`."""
+    return f"{max(1.0, share * 100):.0f} %" if share else "0 %"
+
+
+def format_milliseconds(seconds: float) -> str:
+    """Format a short duration, such as `0.21 ms` or `12 ms`."""
+    value = seconds * 1000
+    return f"{value:.0f} ms" if value >= 9.95 or value == round(value) else f"{value:.2g} ms"
+
+
+def format_age(seconds: float) -> str:
+    """Format a duration rounded to its largest unit, such as `3 d`."""
+    unit, span = next((one for one in _TIME_UNITS if seconds >= one[1]), _TIME_UNITS[-1])
+    return f"{max(0.0, seconds) / span:.0f} {unit}"
+
+
+def format_duration(seconds: float, space: str = " ") -> str:
+    """Format a duration with its two largest units, such as `3 d 4 h`. space: separates a number from its unit."""
+    parts, left = [], max(0, int(seconds))
+    for unit, span in _TIME_UNITS:
+        count, left = divmod(left, span)
+        if count:
+            parts.append(f"{count}{space}{unit}")
+    return " ".join(parts[:2]) or f"0{space}s"
+
+
+def parse_duration(text: str) -> float:
+    """Convert `90`, `90s`, `10m`, `2h` or `1d` to seconds. Raises ValueError."""
+    found = re.fullmatch(r"([0-9]{1,6})([smhd]?)", text)
+    if found is None or int(found[1]) == 0:
+        raise ValueError("expected a duration such as 10m, 2h or 1d")
+    return float(int(found[1]) * {unit[0]: span for unit, span in _TIME_UNITS}[found[2] or "s"])
+
+
+def format_moment(then: float, clock: str = "%H:%M") -> str:
+    """Return a Unix time as `11:29`, with the date if it is not today's. clock: the format for today's times."""
+    local = time.localtime(then)
+    return time.strftime(clock if local[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M", local)
+
+
+def format_since(then: float | None) -> str:
+    """Return the words that follow a problem, such as ` (since 11:29)`, or "" if its time is unknown."""
+    return f" (since {format_moment(then)})" if then else ""
 
 
 def describe_presence(node: Node) -> str:
@@ -29,11 +106,3 @@ def describe_presence(node: Node) -> str:
         return "online"
     why = node.get("gives_way")
     return "offline" if why is None else f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"
-
-
-def parse_duration(text: str) -> float:
-    """Convert `90`, `90s`, `10m`, `2h` or `1d` to seconds. Raises ValueError."""
-    found = re.fullmatch(r"([0-9]{1,6})([smhd]?)", text)
-    if found is None or int(found[1]) == 0:
-        raise ValueError("expected a duration such as 10m, 2h or 1d")
-    return float(int(found[1]) * {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}[found[2]])

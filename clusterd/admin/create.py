@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 
 from clusterd.admin import audit, guests, new_config
 from clusterd.admin.importing import old_config, programs
@@ -20,10 +19,12 @@ from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
+from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first, plural
 
 WRITABLE_TIMEOUT = 15.0
 """Seconds within which the only node of a new cluster must accept writes."""
@@ -118,7 +119,7 @@ def check_no_corosync_cluster(place: NodePaths) -> None:
 def _report_leftovers(place: NodePaths, node: str, report: ReportStep) -> None:
     """Report guests of other nodes whose configurations this host has kept from a former cluster."""
     if others := guests.find_guests(place, {node}).others:
-        text = f"these include guests from a former cluster: {guests.join_first(others)}"
+        text = f"these include guests from a former cluster: {join_first(others)}"
         report(f"{text}; to remove a node's files, run clusterctl fs rm -r nodes/NODE")
 
 
@@ -144,7 +145,7 @@ def find_same_cluster(place: NodePaths, name: str) -> ClusterConfig | None:
     if found is None or found.cluster_name == name:
         return found
     count = len(found.transport.nodes)
-    text = f"this host is already in a cluster: {found.cluster_name}, with {count} node{'s' * (count != 1)}"
+    text = f"this host is already in a cluster: {found.cluster_name}, with {plural(count, 'node')}"
     raise Conflict(text, "run clusterctl leave first")
 
 
@@ -193,8 +194,7 @@ def make_node_directories(client: Client, node: str) -> None:
 
 def wait_until_writable(client: Client, seconds: float) -> None:
     """Wait until this node accepts writes. Raises NoQuorum with the reason if this takes too long."""
-    deadline = time.monotonic() + seconds
+    deadline = Deadline(seconds)
     while not (status := client.status())["store"]["writable"]:
-        if time.monotonic() > deadline:
+        if not deadline.sleep():
             raise NoQuorum(f"the cluster is still read-only: {status['store']['reason'] or 'not quorate'}")
-        time.sleep(0.02)

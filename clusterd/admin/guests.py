@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import NamedTuple
 
 from clusterd.admin.importing import programs
@@ -12,6 +12,7 @@ from clusterd.client import Client, Conflict
 from clusterd.host.deadlines import call_within
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first
 from transport.io.files import read_if_present
 
 
@@ -56,8 +57,3 @@ def check_no_pmxcfs_guests(place: NodePaths) -> None:
         text = f"pmxcfs has guests on this host ({join_first(sorted(map(int, listed)))}), which clusterd would hide"
         hint = "back them up and remove them, or move them with their cluster: run `clusterctl import`"
         raise Conflict(text, hint)
-
-
-def join_first(things: Sequence[object]) -> str:
-    """Return the first ten items as a comma-separated list."""
-    return ", ".join(map(str, things[:10])) + (", ..." if len(things) > 10 else "")

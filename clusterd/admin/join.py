@@ -38,6 +38,7 @@ from clusterd.config.values import parse_ip
 from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
+from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal
 from clusterd.netcheck import findings
 from clusterd.netcheck.findings import Finding
@@ -124,15 +125,14 @@ class JoinAttempt:
     def _contact(self) -> tuple[float, dict[str, Any]]:
         """Return the time at which the request was sent, and the reply. Retry, because a new cluster may take a few
         seconds to start."""
-        deadline = time.monotonic() + _CONTACT_TIMEOUT
+        deadline = Deadline(_CONTACT_TIMEOUT)
         while True:
             before = time.time()
             try:
                 return before, self._remote.get("/join")
             except Failed:
-                if time.monotonic() > deadline:
+                if not deadline.sleep(_RETRY):
                     raise
-                time.sleep(_RETRY)
 
     def check(self, guests: tuple[int, ...]) -> JoinPlan:
         """Check whether this host can join, without changing anything."""
@@ -220,17 +220,17 @@ class JoinAttempt:
 
     def _request_admission(self, body: Mapping[str, Any]) -> dict[str, Any]:
         """Ask the cluster to add this host to its nodelist. If another host is joining, wait until it has finished."""
-        deadline, reported = time.monotonic() + 2 * JOIN_DEADLINE, False
+        deadline, reported = Deadline(2 * JOIN_DEADLINE), False
         while True:
             try:
                 return self._remote.post("/join", body)
             except Conflict as error:
-                if time.monotonic() > deadline:
+                if not deadline.left:
                     raise
                 if not reported:
                     self._report(f"waiting: {error.message}")
                     reported = True
-                time.sleep(_RETRY)
+                deadline.sleep(_RETRY)
 
     def _request_body(self, links: Mapping[int, str], guests: tuple[int, ...]) -> dict[str, Any]:
         request = self._request
@@ -272,7 +272,7 @@ class JoinAttempt:
         self._report("wrote corosync.conf, the cluster key and this node's private key")
 
     def _become_member(self) -> None:
-        deadline = time.monotonic() + JOIN_DEADLINE
+        deadline = Deadline(JOIN_DEADLINE)
         with Client(self._place.socket, name="clusterctl") as client:
             self._wait(client, deadline, lambda status: status["quorum"]["quorate"], "had not joined a quorate cluster")
             self._report("connected to the other nodes")
@@ -284,7 +284,7 @@ class JoinAttempt:
             self._request_vote(client, deadline)
             self._report("this host is a member and its vote counts")
 
-    def _request_vote(self, client: Client, deadline: float) -> None:
+    def _request_vote(self, client: Client, deadline: Deadline) -> None:
         """Ask the cluster to give this node its vote. Retry while other configuration changes are in progress."""
         me = client.status()["node"]["id"]
         while True:
@@ -292,9 +292,8 @@ class JoinAttempt:
                 change_votes(client, me, 1)
                 return
             except (Conflict, ConfigRefused):
-                if time.monotonic() > deadline:
+                if not deadline.sleep(_RETRY):
                     raise
-                time.sleep(_RETRY)
 
     def _complete(self) -> None:
         """Complete the steps that follow the vote.
@@ -319,7 +318,7 @@ class JoinAttempt:
                 votes = f"; to set the votes, run clusterctl set-votes {request.name} {request.votes}"
             self._report(f"some steps are incomplete and will be retried by clusterd: {error.message}{votes}")
 
-    def _wait(self, client: Client, deadline: float, done: Callable[[Any], bool], failure: str) -> None:
+    def _wait(self, client: Client, deadline: Deadline, done: Callable[[Any], bool], failure: str) -> None:
         while True:
             try:
                 status = client.status()
@@ -330,11 +329,10 @@ class JoinAttempt:
                 ) from None
             if done(status):
                 return
-            if time.monotonic() > deadline:
+            if not deadline.sleep():
                 reason = status["quorum"]["reason"] if not status["quorum"]["quorate"] else status["store"]["reason"]
                 text = f"after {JOIN_DEADLINE:.0f} s, this host {failure}: {reason}"
                 raise Failed(text, "run clusterctl check-network on a member")
-            time.sleep(0.02)
 
     def _roll_back(self, was_running: bool, stopped: bool) -> bool:
         """Roll back the join on both sides. Return True if this host already has its vote and therefore stays a member.
@@ -369,7 +367,7 @@ class JoinAttempt:
 
     def _cancel_admission(self) -> bool | None:
         """Ask the cluster to remove this host. Return True if the host stays a member, or None if this is unknown."""
-        deadline = time.monotonic() + _ROLLBACK_TIMEOUT
+        deadline = Deadline(_ROLLBACK_TIMEOUT)
         while True:
             try:
                 stays = self._remote.post("/join/back", {"name": self._request.name, "ticket": self._ticket})["stays"]
@@ -377,9 +375,8 @@ class JoinAttempt:
             except (Denied, UsageError):
                 return None
             except ClientError:  # the ring may be changing, because this host's daemon has left
-                if time.monotonic() > deadline:
+                if not deadline.sleep(_RETRY):
                     return None
-                time.sleep(_RETRY)
 
 
 def is_member(cluster: ClusterConfig, address: str, client: Client) -> bool:

@@ -11,7 +11,6 @@ import contextlib
 import json
 import os
 import re
-import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -25,7 +24,6 @@ from clusterd.admin.config_edit import (
     configured_votes,
     device_on_standby,
 )
-from clusterd.admin.guests import join_first
 from clusterd.admin.importing import progress
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep
@@ -48,10 +46,12 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
+from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal
 from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from transport.core import SilentLog
 from transport.errors import WireError
@@ -348,14 +348,13 @@ def _removed(client: Client, patience: float) -> bool:
 
     patience: seconds to wait for a daemon that has just started, because it must first contact the other nodes.
     """
-    deadline = time.monotonic() + patience
+    deadline = Deadline(patience)
     while True:
         status = client.status()
         if status["cluster"].get("removed"):
             return True
-        if status["quorum"]["quorate"] or time.monotonic() > deadline:
+        if status["quorum"]["quorate"] or not deadline.sleep(0.05):
             return False
-        time.sleep(0.05)
 
 
 def _store_author(client: Client, name: str, node: int) -> None:
@@ -371,14 +370,14 @@ def _store_author(client: Client, name: str, node: int) -> None:
 
 def _wait_until_removed(client: Client) -> None:
     """Wait until the daemon exits or reports the removal. Raises Failed if neither happens in time."""
-    deadline = time.monotonic() + _REMOVAL_TIMEOUT
-    while time.monotonic() < deadline:
+    deadline = Deadline(_REMOVAL_TIMEOUT)
+    while deadline.left:
         try:
             if client.status()["cluster"].get("removed"):
                 return
         except ClientError:
             return
-        time.sleep(0.02)
+        deadline.sleep()
     raise Failed("the other nodes have not agreed; nothing was changed on this host", "run clusterctl status")
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import mmap
 import signal
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -30,6 +29,7 @@ from clusterd.config.values import is_address
 from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.health import running_version
 from clusterd.health.running_version import RunningVersion
+from clusterd.host.waiting import Deadline
 from clusterd.text import join_names
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT
@@ -346,15 +346,15 @@ def _without_vote(status: Status) -> list[str]:
 
 def _wait_for_votes(client: Client) -> None:
     """Wait until the arbiter votes for all nodes, and `status` can tell what that is worth. Raises Failed."""
-    deadline, settled_at = time.monotonic() + VOTE_TIMEOUT, 0.0
+    deadline, settling = Deadline(VOTE_TIMEOUT), None
     while True:
         status = client.status()
         missing = _without_vote(status)
         if not missing:
-            settled_at = settled_at or time.monotonic() + _SETTLING_TIME
-            if "tolerance" not in status or status["tolerance"]["obstacle"] == "votes" or time.monotonic() > settled_at:
+            settling = settling or Deadline(_SETTLING_TIME)
+            if "tolerance" not in status or status["tolerance"]["obstacle"] == "votes" or not settling.sleep(0.1):
                 return
-        elif time.monotonic() > deadline:
+        elif not deadline.sleep(0.1):
             device = status.get("qdevice")
             reason = f": {device['reason']}" if device and device["reason"] else ""
             text = f"after {VOTE_TIMEOUT:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"
@@ -362,7 +362,6 @@ def _wait_for_votes(client: Client) -> None:
                 text += "; removed nodes still count as holders of the files"
                 raise Failed(text, "run `clusterctl recover`, then this command again")
             raise Failed(text, "see the log of clusterd-qnetd on the arbiter's host")
-        time.sleep(0.1)
 
 
 @contextlib.contextmanager

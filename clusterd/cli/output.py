@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Callable
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))} | {9: "\\t", 10: "\\n", 13: "\\r"}
@@ -95,17 +94,6 @@ def write_stderr(text: str) -> None:
         pass
 
 
-def format_moment(then: float) -> str:
-    """Return a Unix time as `11:29`, with the date if it is not today's."""
-    local = time.localtime(then)
-    return time.strftime("%H:%M" if local[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M", local)
-
-
-def format_since(then: float | None) -> str:
-    """Return the words that follow a problem, such as ` (since 11:29)`, or "" if its time is unknown."""
-    return f" (since {format_moment(then)})" if then else ""
-
-
 def printable(text: str) -> str:
     """Escape control characters, which a terminal would interpret."""
     return text.translate(_CONTROLS)
@@ -120,16 +108,6 @@ def for_terminal(text: str) -> str:
 
     kept = r"\x1b\[[0-9;]*m|\r\x1b\[2K|\r(?=\n|\Z)|[\n\t]"
     return re.sub(rf"({kept})|[\x00-\x1f\x7f-\x9f]", lambda found: found[1] or printable(found[0]), text)
-
-
-def format_size(count: int) -> str:
-    """Format a number of bytes, for example as `812 B` or `1.2 KiB`."""
-    amount = float(count)
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if amount < 1024:
-            return f"{amount:.0f} {unit}" if unit == "B" else f"{amount:.1f} {unit}"
-        amount /= 1024
-    return f"{amount:.1f} TiB"
 
 
 def styled(text: str, style: str) -> str:

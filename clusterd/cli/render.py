@@ -13,8 +13,8 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.cli.output import format_moment, format_since, format_size, printable
-from clusterd.text import describe_presence
+from clusterd.cli.output import printable
+from clusterd.text import describe_presence, format_age, format_ids, format_moment, format_since, format_size, plural
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, SetAside
@@ -87,7 +87,7 @@ def status(answer: Status) -> RenderableType:
             ("Revision", f"{store['revision']}, digest {store['digest'][:16]}"),
             (
                 "Content",
-                f"{store['entries']} entr{'y' if store['entries'] == 1 else 'ies'}, {format_size(store['bytes'])}",
+                f"{plural(store['entries'], 'entry', 'entries')}, {format_size(store['bytes'])}",
             ),
             ("On disk", f"revision {store['durable_revision']} on {_nodes(store['durable_on'])}"),
             *_store_problems(store),
@@ -159,7 +159,7 @@ def nodes(rows: list[Node]) -> RenderableType:
         ("Nodeid", "right"), ("Votes", "right"), ("Name", "left"), ("State", "left"), ("Addresses", "left")
     )
     for node in rows:
-        behind = f", {node['lag']} message{'s' * (node['lag'] != 1)} behind" if node["lag"] else ""
+        behind = f", {plural(node['lag'], 'message')} behind" if node["lag"] else ""
         table.add_row(
             str(node["id"]),
             str(node["votes"]),
@@ -425,10 +425,6 @@ def _store_problems(store: StoreInfo) -> list[tuple[str, object]]:
     return rows
 
 
-def format_ids(numbers: Iterable[int]) -> str:
-    return ", ".join(str(number) for number in numbers) or "-"
-
-
 def _nodes(ids: list[int]) -> str:
     return f"node{'s' * (len(ids) != 1)} {format_ids(ids)}"
 
@@ -439,11 +435,3 @@ def or_dash(value: Any, form: Any) -> str:
 
 def _share(part: int, whole: int) -> str:
     return f"{part * 100 / whole:.0f} % of {format_size(whole)}" if whole else "-"
-
-
-def format_age(seconds: float) -> str:
-    seconds = max(0.0, seconds)
-    for unit, span in (("d", 86400.0), ("h", 3600.0), ("min", 60.0)):
-        if seconds >= span:
-            return f"{seconds / span:.0f} {unit}"
-    return f"{seconds:.0f} s"

@@ -13,6 +13,7 @@ from clusterd.client import protocol
 from clusterd.client.errors import ClientError
 from clusterd.client.protocol import ClientProtocol, Hello
 from clusterd.control.sockets import connect
+from clusterd.host.waiting import Deadline
 
 _CHUNK = 1 << 18
 _RETRY = 0.02  # seconds between attempts to connect while the daemon's backlog is full
@@ -152,11 +153,10 @@ async def _connect(path: str, timeout: float) -> socket.socket:
 
     Raises OSError (BlockingIOError after the timeout).
     """
-    deadline = time.monotonic() + timeout
+    deadline = Deadline(timeout)
     while True:
         try:
             return connect(path, 0)
         except BlockingIOError:
-            if time.monotonic() >= deadline:
+            if not await deadline.sleep_async(_RETRY):
                 raise
-        await asyncio.sleep(_RETRY)

@@ -20,6 +20,7 @@ from clusterd.control.responses.status import Verification
 from clusterd.host.children import start_child
 from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.program import module_command, module_environment
+from clusterd.host.waiting import wait_until_async
 from transport.core import Log
 from transport.errors import Refused
 from transport.io.failures import log_failure
@@ -31,7 +32,6 @@ TICK = 20.0
 """Seconds between checks whether a read is due. None is made earlier after a start."""
 RETRY = 600.0
 """The shortest time in seconds between two reads that nobody has requested."""
-_POLL = 0.02
 _REST_TIMEOUT = 5.0  # seconds to wait for a checkpoint or another change of the files
 _TIMEOUT = 60.0  # seconds for a read or repair of a small store
 _SLOWEST = 2 << 20  # bytes per second, for which a large one gets more time
@@ -104,7 +104,7 @@ class StoreVerifier:
                 self._repair(damage)
         finally:
             replica.hold_checkpoints(False)
-        if damage and await _until(lambda: not replica.repairing and replica.is_readable(), timeout):
+        if damage and await wait_until_async(lambda: not replica.repairing and replica.is_readable(), timeout):
             if replica.damage_on_disk:
                 self._log.error("store: the repair failed; back up the files before this node restarts")
             else:
@@ -128,7 +128,7 @@ class StoreVerifier:
         replica = self._replica
         if trouble := replica.disk_trouble() or ("" if replica.files_at_rest() else replica.read_refusal()):
             raise Refused(f"cannot read the store back: {trouble}")
-        await _until(lambda: replica.files_at_rest() is not None, _REST_TIMEOUT)
+        await wait_until_async(lambda: replica.files_at_rest() is not None, _REST_TIMEOUT)
         if before := replica.files_at_rest():
             try:
                 damage = await asyncio.wait_for(run_in_own_thread(partial(self._read, before[1])), timeout)
@@ -159,14 +159,6 @@ class StoreVerifier:
             reason = errors.decode(errors="replace").strip().rpartition("\n")[2][:200]
             raise Refused(f"cannot read the store back: {reason or f'exit status {process.returncode}'}")
         return str(json.loads(output)["damage"])
-
-
-async def _until(condition: Callable[[], bool], seconds: float) -> bool:
-    """Wait until `condition` returns True. Return False if that takes longer than `seconds`."""
-    end = time.monotonic() + seconds
-    while not condition() and time.monotonic() < end:
-        await asyncio.sleep(_POLL)
-    return condition()
 
 
 def _read_last(root: Path) -> Verification | None:

@@ -1,4 +1,4 @@
-"""Starts the daemon's child processes, without the privileges that only the daemon needs."""
+"""Starts processes without systemd: those that outlive their starter, and the daemon's own children."""
 
 from __future__ import annotations
 
@@ -17,8 +17,17 @@ memory, and the protection from the OOM killer. Python could do this only after 
 _AS_NOBODY = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--inh-caps=-all", "--")
 
 
+def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+    """Start a program in a session of its own, so that it outlives this process and its terminal. Raises OSError.
+
+    options: for Popen. By default the program runs in `/`, without input or output.
+    """
+    defaults: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+    return subprocess.Popen(command, start_new_session=True, **{**defaults, "cwd": "/", **options})
+
+
 def start_child(command: Sequence[str], *, trusted: bool, **options: Any) -> subprocess.Popen[bytes]:
-    """Start a program without input, at ordinary priority and without the daemon's capabilities. Raises OSError.
+    """Start a child of the daemon without input, at ordinary priority and without capabilities. Raises OSError.
 
     Do not call it on the loop's thread: that must keep its capabilities, because it executes the daemon at a restart.
 

@@ -17,6 +17,7 @@ from typing import Any
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoDaemon, UsageError
 from clusterd.control.codes import ARBITER
 from clusterd.host import extensions, kernel
+from clusterd.host.children import start_detached
 from clusterd.lab import cuts, files, layout, process, waiting
 from clusterd.lab.addresses import listen_for_browsers, reserve_base
 from clusterd.lab.layout import Lab, describe
@@ -204,14 +205,11 @@ def _spawn(lab: Lab, ident: int) -> None:
         if lab.services and ident != ARBITER:
             options = ["--services", services_script(lab, ident), *options]
         # The keeper outlives this process, which does not wait for it.
-        parent = subprocess.Popen(
+        parent = start_detached(
             [sys.executable, "-I", "-S", keeper.__file__, directory, *options, *daemon_command(lab, ident)],
-            stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
             cwd=directory,
             env=environment,
-            start_new_session=True,
             pass_fds=[one.fileno() for one in web],
         )
     except OSError as error:

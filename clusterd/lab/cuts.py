@@ -6,19 +6,19 @@ effect as soon as one end has it. When a daemon starts, it reads the file named 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, cast
 
 from clusterd.client import Client, Failed, NoDaemon, NotFound, UsageError
 from clusterd.control.codes import ARBITER
+from clusterd.host.waiting import Deadline
 from clusterd.lab import layout, process
 from clusterd.lab.layout import Lab
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Cut
 
-_PATIENCE, _POLL = 5.0, 0.02  # seconds
+_TIMEOUT, _POLL = 5.0, 0.02  # seconds
 ENVIRONMENT = "CLUSTERD_LAB_CUTS"
 
 Way = tuple[int, int, int]  # from, to, link
@@ -46,18 +46,17 @@ def send_cuts(lab: Lab, ident: int) -> None:
 
     Raises Failed if the daemon is running but does not accept the cuts within 5 seconds.
     """
-    deadline = time.monotonic() + _PATIENCE
+    deadline = Deadline(_TIMEOUT)
     while process.read_state(lab.node_dir(ident)).state == "running":
         try:
             with Client(lab.socket(ident), name="lab") as client:
                 client.set_cuts(read_cuts(lab.cuts_file))
             return
         except NoDaemon as error:
-            if time.monotonic() >= deadline:
+            if not deadline.sleep(_POLL):
                 raise Failed(
                     f"node {ident} did not accept the cuts: {error.message}", f"see {lab.log(ident)}", ident
                 ) from None
-            time.sleep(_POLL)
 
 
 def directions_between(lab: Lab, first: str, second: str, link: int | None, one_way: bool) -> list[Way]:

@@ -20,12 +20,12 @@ import fcntl
 import json
 import os
 import stat
-import time
 from collections.abc import Iterator
 from typing import Any
 
 from clusterd.client.errors import Denied, Failed, NotFound, Timeout, UsageError
 from clusterd.control.codes import ARBITER
+from clusterd.host.waiting import Deadline
 
 MAX_NAME = 32
 DEFAULT = "default"  # the lab used without --lab
@@ -222,16 +222,15 @@ def locked(name: str) -> Iterator[None]:
     """Lock the lab against other commands. The kernel releases the lock when its holder exits. Raises Timeout."""
     path = path_of_lab(name) + ".lock"
     make_labs_directory()
-    deadline = time.monotonic() + LOCK_TIMEOUT
+    deadline = Deadline(LOCK_TIMEOUT)
     while True:
         with open(path, "w", encoding="utf-8") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                if time.monotonic() >= deadline:
+                if not deadline.sleep():
                     text = f"another command has been using lab {name!r} for more than {LOCK_TIMEOUT:g} s"
                     raise Timeout(text, f"nothing was changed; to find it, run `fuser -v {path}`") from None
-                time.sleep(0.02)
                 continue
             if not _is_current(path, file.fileno()):
                 continue  # `lab down` has removed this lock file in the meantime: use a new one

@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import select
 import signal
-import time
 from typing import Literal, NamedTuple
 
 from clusterd.host import kernel
 from clusterd.host.process_stat import read_stat
+from clusterd.host.waiting import Deadline, wait_until
 from clusterd.lab import layout
 
 State = Literal["running", "paused", "stopped", "failed"]
@@ -95,13 +95,9 @@ class ProcessHandle:
 
         Also returns True if the process has exited.
         """
-        deadline = time.monotonic() + timeout
-        while time.monotonic() < deadline:
-            kind = _state_letter(self._run)
-            if kind is None or (kind == "T") == paused:
-                return True
-            time.sleep(0.005)
-        return False
+        return wait_until(
+            lambda: (state := _state_letter(self._run)) is None or (state == "T") == paused, timeout, 0.005
+        )
 
     def close(self) -> None:
         os.close(self._descriptor)
@@ -118,12 +114,12 @@ def _state_letter(run: dict[str, int]) -> str | None:
 
 def _exit_status(directory: str, run: dict[str, int]) -> int | None:
     """Wait briefly for the exit status that the keeper records. Return None if the keeper was killed first."""
-    deadline = time.monotonic() + _EXIT_TIMEOUT
+    deadline = Deadline(_EXIT_TIMEOUT)
     while True:
-        last = not os.path.exists(f"/proc/{run['keeper']}") or time.monotonic() >= deadline
+        last = not os.path.exists(f"/proc/{run['keeper']}") or not deadline.left
         found = layout.read_json(f"{directory}/exit.json")
         if found is not None and found["pid"] == run["pid"]:
             return int(found["exit"])
         if last:
             return None
-        time.sleep(0.005)
+        deadline.sleep(0.005)

@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING
 from clusterd.client import Client, ClientError, ConfigRefused, Failed, NoDaemon, Timeout
 from clusterd.control import sockets
 from clusterd.control.codes import ARBITER, EXIT_STATUS
+from clusterd.host.waiting import Deadline
 from clusterd.lab import cuts, layout, process
 from clusterd.lab.layout import Lab, describe
+from clusterd.text import format_ids
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
@@ -52,7 +54,7 @@ def wait_until_complete(lab: Lab, deadline: float, progress: Progress) -> None:
         for ident in lab.ids:
             view = views.get(ident)
             if view is None or view["ring"]["phase"] != "operational" or view["ring"]["members"] != lab.ids:
-                members = _join_ids(view["ring"]["members"]) if view is not None else "no members"
+                members = format_ids(view["ring"]["members"], "no members") if view is not None else "no members"
                 return f"node {ident} sees {members} instead of all {len(lab.ids)} nodes"
             if not view["quorum"]["quorate"]:
                 return f"node {ident} is not quorate: {view['quorum']['reason']}"
@@ -88,7 +90,7 @@ def wait_until_stable(lab: Lab, started: list[int], deadline: float, progress: P
             if missing and watch.age(ident, view["ring"]["id"]) >= _UNREACHABLE_AFTER:
                 missing = not _unreachable(lab, ident, together - set(members))
             if view["ring"]["phase"] != "operational" or missing:
-                return f"node {ident} sees {_join_ids(members)} instead of {_join_ids(sorted(together))}"
+                return f"node {ident} sees {format_ids(members, 'no members')} instead of {format_ids(sorted(together), 'no members')}"
             apart = _ring_difference([views[node] for node in members if node in views])
             if apart:
                 return apart
@@ -186,10 +188,9 @@ def _wait_until(
 
 
 def _pause(deadline: float, lacking: str, lab: Lab) -> None:
-    if time.monotonic() >= deadline:
+    if not Deadline(deadline - time.monotonic()).sleep(_POLL):
         hint = "cuts are active" if layout.read_json(lab.cuts_file) else lab.command("status")
         raise Timeout(f"not ready in time: {lacking}", hint)
-    time.sleep(_POLL)
 
 
 def _is_answering(lab: Lab, ident: int) -> bool:
@@ -215,7 +216,3 @@ def _connected_nodes(reach: dict[int, set[int]], start: int) -> set[int]:
 def _ring_difference(views: list[Status]) -> str:
     rings = {(view["ring"]["id"], view["ring"]["phase"]) for view in views}
     return "" if len(rings) <= 1 else f"rings differ: {', '.join(sorted(str(ring) for ring, _ in rings))}"
-
-
-def _join_ids(nodes: list[int]) -> str:
-    return ", ".join(str(node) for node in nodes) or "no members"

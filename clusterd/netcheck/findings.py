@@ -14,6 +14,7 @@ from typing_extensions import TypedDict
 
 from clusterd.control.responses.network import ProbeRow
 from clusterd.host.interfaces import InterfaceAddress, find_address
+from clusterd.text import format_milliseconds, format_percent, join_names
 from transport.link.mtu import SAFE_V4, SAFE_V6
 
 GOOD_LATENCY, HIGH_LATENCY = 0.005, 0.010
@@ -75,12 +76,12 @@ def _finding(
     message: the end of a sentence that starts with `Link 0 to hp2`.
     """
     names = [row["name"] for row in rows]
-    sentence = f"Link {link} to {join_names(names)} {message}"
+    sentence = f"Link {link} to {list_hosts(names)} {message}"
     return {"level": level, "link": link, "nodes": names, "message": sentence, "advice": advice, "command": command}
 
 
 def _good(link: int, rows: list[ProbeRow]) -> Finding:
-    slowest = milliseconds(max(row["latency_s"] or 0.0 for row in rows))
+    slowest = format_milliseconds(max(row["latency_s"] or 0.0 for row in rows))
     return {
         "level": "good",
         "link": link,
@@ -138,22 +139,20 @@ def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Find
 def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Finding]:
     high = [row for row in rows if (row["latency_s"] or 0.0) > HIGH_LATENCY]
     middling = [row for row in rows if GOOD_LATENCY < (row["latency_s"] or 0.0) <= HIGH_LATENCY]
-    wanted = f"a cluster needs less than {milliseconds(GOOD_LATENCY)}"
+    wanted = f"a cluster needs less than {format_milliseconds(GOOD_LATENCY)}"
     if high:
-        message = f"is slow: latency {milliseconds(max(row['latency_s'] or 0.0 for row in high))}; {wanted}."
+        message = f"is slow: latency {format_milliseconds(max(row['latency_s'] or 0.0 for row in high))}; {wanted}."
         if nodes is not None and nodes > SMALL_CLUSTER:
             yield _finding("bad", link, high, message, f"With {nodes} nodes, this is unlikely to work.")
         else:
             yield _finding("usable", link, high, message, f"It may work with up to {SMALL_CLUSTER} nodes.")
     if middling:
-        latency = milliseconds(max(row["latency_s"] or 0.0 for row in middling))
+        latency = format_milliseconds(max(row["latency_s"] or 0.0 for row in middling))
         message = f"is slightly slow: latency {latency}; {wanted}."
         yield _finding("usable", link, middling, message, "It should work, but writes become slower with each node.")
     late = [row for row in rows if (row["latency_max_s"] or 0.0) > HIGH_MAX_LATENCY and row not in high]
     if late:
-        message = (
-            f"has latency spikes: one packet took {milliseconds(max(row['latency_max_s'] or 0.0 for row in late))}."
-        )
+        message = f"has latency spikes: one packet took {format_milliseconds(max(row['latency_max_s'] or 0.0 for row in late))}."
         advice = "Keep storage and migration traffic off this network."
         yield _finding("usable", link, late, message, advice)
 
@@ -166,7 +165,7 @@ def _lossy(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Findi
         few = [(row, loss) for row, loss in losses if loss and loss < HIGH_LOSS]
         for level, alike in (("bad", many), ("usable", few)):
             if alike:
-                message = f"loses {percent(max(loss for _, loss in alike))} of the packets on the way {way}."
+                message = f"loses {format_percent(max(loss for _, loss in alike))} of the packets on the way {way}."
                 yield _finding(LEVELS[2 if level == "bad" else 1], link, [row for row, _ in alike], message, advice)
 
 
@@ -228,7 +227,7 @@ def _shared(own: Mapping[int, str], held: list[InterfaceAddress]) -> list[Findin
                     "level": "usable",
                     "link": None,
                     "nodes": [],
-                    "message": f"Links {join_names([str(link) for link in links])} are {place}.",
+                    "message": f"Links {list_hosts([str(link) for link in links])} are {place}.",
                     "advice": "They would fail together. Use a separate physical network for each link.",
                     "command": "",
                 }
@@ -241,19 +240,6 @@ def port_of(address: str) -> str:
     return address.rpartition(":")[2]
 
 
-def join_names(names: Sequence[str]) -> str:
-    """Join names as in `hp1, hp2 and hp3`. If there are more than six, list five and count the rest."""
-    if len(names) > 6:
-        return f"{', '.join(names[:5])} and {len(names) - 5} more"
-    return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
-
-
-def milliseconds(seconds: float) -> str:
-    """Format a duration in milliseconds, such as `0.21 ms` or `12 ms`."""
-    value = seconds * 1000
-    return f"{value:.0f} ms" if value >= 9.95 or value == round(value) else f"{value:.2g} ms"
-
-
-def percent(share: float) -> str:
-    """Format a fraction as a percentage, such as `2 %`. Any value above zero is shown as at least `1 %`."""
-    return f"{max(1.0, share * 100):.0f} %" if share else "0 %"
+def list_hosts(names: Sequence[str]) -> str:
+    """Join host names for a finding, which has room for more of them than a line of the status."""
+    return join_names(names, limit=6, shown=5)

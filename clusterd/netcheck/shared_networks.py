@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from clusterd.host.interfaces import InterfaceAddress
+from clusterd.text import join_names
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -75,4 +76,4 @@ def _have(names: list[str]) -> str:
 
 
 def _join(names: list[str]) -> str:
-    return f"{', '.join(names[:3])} and {len(names) - 3} more" if len(names) > 4 else ", ".join(names)
+    return join_names(names, ", ", limit=4)

@@ -12,10 +12,10 @@ import fcntl
 import json
 import os
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
+from clusterd.host.waiting import wait_until
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
 from transport.io import spare_files
@@ -78,12 +78,7 @@ class FileSwap:
         While it is locked, no other process can complete or roll back the join. Return False if another process still
         holds the lock after `patience` seconds.
         """
-        deadline = time.monotonic() + patience
-        while not self._lock_now():
-            if time.monotonic() >= deadline:
-                return False
-            time.sleep(0.05)
-        return True
+        return wait_until(self._lock_now, patience, 0.05)
 
     def _lock_now(self) -> bool:
         with self._place.owner_rights():

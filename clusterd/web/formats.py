@@ -8,21 +8,20 @@ from typing import Any
 
 from markupsafe import Markup, escape
 
-from clusterd.text import describe_presence
+from clusterd.text import describe_presence, format_duration, format_milliseconds, format_moment, format_size
 
 UNKNOWN = "-"
+_NO_BREAK, _CLOCK = "\N{NO-BREAK SPACE}", "%H:%M:%S"
 
 
 def with_unit(number: str, unit: str) -> str:
     """Return a number with its unit. Both stay on the same line."""
-    return f"{number}\N{NO-BREAK SPACE}{unit}"
+    return f"{number}{_NO_BREAK}{unit}"
 
 
 def plain_time(then: float, dated: bool = True) -> str:
     """Return a time as text, with its date if it is not today. dated: see `clock_time`."""
-    local, today = time.localtime(then), time.localtime()
-    same_day = local[:3] == today[:3]
-    return time.strftime("%H:%M:%S" if same_day or not dated else "%Y-%m-%d %H:%M", local)
+    return format_moment(then, _CLOCK) if dated else time.strftime(_CLOCK, time.localtime(then))
 
 
 def clock_time(then: float | None, dated: bool = True) -> Markup:
@@ -41,15 +40,7 @@ def clock_time(then: float | None, dated: bool = True) -> Markup:
 
 def duration(seconds: float | None) -> str:
     """Return a duration with its two largest units, such as `3 d 4 h` or `5 min`."""
-    if seconds is None:
-        return UNKNOWN
-    parts: list[str] = []
-    left = max(0, int(seconds))
-    for unit, size in (("d", 86400), ("h", 3600), ("min", 60), ("s", 1)):
-        count, left = divmod(left, size)
-        if count or (unit == "s" and not parts):
-            parts.append(with_unit(str(count), unit))
-    return " ".join(parts[:2])
+    return UNKNOWN if seconds is None else format_duration(seconds, _NO_BREAK)
 
 
 def countdown(until: float, now: float) -> str:
@@ -60,9 +51,7 @@ def countdown(until: float, now: float) -> str:
 
 def milliseconds(seconds: float | None) -> str:
     """Return a short time such as a latency in milliseconds."""
-    if seconds is None:
-        return UNKNOWN
-    return with_unit(f"{seconds * 1000:.2g}" if seconds < 0.01 else f"{seconds * 1000:.0f}", "ms")
+    return UNKNOWN if seconds is None else format_milliseconds(seconds).replace(" ", _NO_BREAK)
 
 
 def link_speed(megabits: int) -> str:
@@ -72,13 +61,7 @@ def link_speed(megabits: int) -> str:
 
 def size(count: float | None) -> str:
     """Return a number of bytes with a binary unit."""
-    if count is None:
-        return UNKNOWN
-    for unit in ("bytes", "KiB", "MiB", "GiB"):
-        if abs(count) < 1024:
-            return with_unit(f"{count:.0f}" if unit == "bytes" else f"{count:.1f}", unit)
-        count /= 1024
-    return with_unit(f"{count:.1f}", "TiB")
+    return UNKNOWN if count is None else format_size(count, "bytes").replace(" ", _NO_BREAK)
 
 
 def percent(fraction: float | None) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple
 
 from clusterd.config.defaults import WEB_PORT
-from clusterd.netcheck.findings import GOOD_LATENCY, HIGH_LATENCY, HIGH_LOSS, Level, join_names
+from clusterd.netcheck.findings import GOOD_LATENCY, HIGH_LATENCY, HIGH_LOSS, Level, list_hosts
 from clusterd.netcheck.tcp_latency import HostLatency, measure_host
 
 REPEAT_AFTER = 15.0
@@ -48,7 +48,7 @@ class NetworkQuality(NamedTuple):
 
     @property
     def silent_names(self) -> str:
-        return join_names(self.silent)
+        return list_hosts(self.silent)
 
 
 class Measurements:

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from clusterd.cli.context import CommandContext
-from clusterd.cli.output import format_size
 from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
+from clusterd.text import format_size
 from guests.cli.session import Session, command
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management

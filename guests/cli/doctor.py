@@ -7,12 +7,12 @@ import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 
-from clusterd.admin.guests import join_first
 from clusterd.cli.doctor.finding import Finding, problem, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox
+from clusterd.text import join_first, label_list
 from guests.cli.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine
@@ -49,7 +49,7 @@ def volumes(facts: NodeFacts) -> Finding | None:
                 refused[vmid] = reason
     if not refused:
         return None
-    text = f"guest{'s' * (len(refused) > 1)} {join_first(list(refused))} cannot start: {next(iter(refused.values()))}"
+    text = f"{label_list('guest', list(refused))} cannot start: {next(iter(refused.values()))}"
     return problem(printable(text), "While the guest is off, replace that file with a complete copy of the disk")
 
 
@@ -63,7 +63,7 @@ def limits(facts: NodeFacts) -> Finding | None:
                 old.append(vmid)
     if not old:
         return None
-    text = f"no limits for memory and files on guest{'s' * (len(old) > 1)} {join_first(old)}, started by version 0.3"
+    text = f"no limits for memory and files on {label_list('guest', old)}, started by version 0.3"
     advice = (
         f"Migrate to an updated node, or run: clusterctl guest shutdown {old[0]} && clusterctl guest start {old[0]}"
     )

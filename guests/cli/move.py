@@ -10,6 +10,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error
 from clusterd.client import ClientError, Failed, UsageError
 from clusterd.config import datacenter
+from clusterd.text import format_age
 from guests.cli.session import Session, command
 from guests.cluster import tree
 from guests.cluster.orphans import read_takers
@@ -178,6 +179,5 @@ def _print_findings(session: Session, source: str, target: str, found: dict[str,
 
 
 def _age(then: float) -> str:
-    from clusterd.cli.render import format_age
 
     return format_age(time.time() - then)

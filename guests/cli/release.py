@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from clusterd.admin.guests import join_first
 from clusterd.client import ClientError, Failed
+from clusterd.text import join_first
 from guests.cli.session import Session, command
 from guests.cluster import boot_order, tree
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from clusterd.cli.output import format_size, printable
+from clusterd.cli.output import printable
 from clusterd.client import NotFound
+from clusterd.text import format_age, format_size
 from guests.cli.session import Session, command
 from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, read_overview
 
@@ -32,7 +33,7 @@ async def status(session: Session) -> int:
         raise NotFound(f"guest {guest.vmid} has just been removed")
 
     def human() -> RenderableType:
-        from clusterd.cli.render import facts, format_age
+        from clusterd.cli.render import facts
 
         patience = row["patience_s"]
         return facts(
@@ -86,7 +87,6 @@ def _state(row: GuestRow) -> Text:
 
 
 def _describe_copy(copy: CopyRow) -> str:
-    from clusterd.cli.render import format_age
 
     age = f"{format_age(time.time() - copy['time'])} old" if copy["time"] else "age unknown"
     return f"on {copy['node']}, {age}" + (f", every {format_age(copy['every_s'])}" if copy["every_s"] else "")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from clusterd.client import ClientError, Conflict, UsageError
+from clusterd.text import format_age
 from guests.cli.session import Session, command
 from guests.cluster import tree
 from guests.cluster.tree import Change
@@ -34,7 +35,6 @@ async def unprotect(session: Session) -> int:
 
 @command
 async def replicate(session: Session) -> int:
-    from clusterd.cli.render import format_age
 
     context = session.context
     if context["remove"]:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from clusterd.control.hints import after_quorum
 from clusterd.host.extensions import ProblemSource
+from clusterd.text import label_list
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
 
@@ -44,21 +45,17 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
         own = sorted(vmid for vmid, owner in owners.items() if owner == name)
         troubles = reports[name].troubles if name in reports else []
         if own and not node["online"]:
-            text, since = f"{name} is offline and has {_list(own)}", _offline_since(status, node["id"])
+            text, since = f"{name} is offline and has {label_list('guest', own)}", _offline_since(status, node["id"])
             fix = _advise(status, name, own, files, reports)
             troubles = [Trouble("warning", text, fix, code="guests_offline", since=since)]
         elif own and name not in reports:
-            text = f"clusterd-guests is not running on {name}, which has {_list(own)}"
+            text = f"clusterd-guests is not running on {name}, which has {label_list('guest', own)}"
             since = _last_report(status, values, name)
             troubles = [Trouble("warning", text, f"On {name}: {START_HINT}", code="guests_service_down", since=since)]
         for one in troubles:
             fix = after_quorum(one.fix, status) if one.fix and one.code in _FIXED_BY_CHANGES else one.fix
             found.append(_to_problem(one._replace(fix=fix), node["id"]))
     return found
-
-
-def _list(guests: list[int]) -> str:
-    return f"guest{'s' * (len(guests) > 1)} {', '.join(map(str, guests[:10]))}{', ...' * (len(guests) > 10)}"
 
 
 def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:
@@ -72,7 +69,7 @@ def _advise(status: Status, node: str, guests: list[int], files: dict[str, str],
     }
     sentences = []
     if stuck := [vmid for vmid, nodes in takers.items() if not nodes]:
-        sentences.append(f"Bring {node} back: no other node has the disks of {_list(stuck)}")
+        sentences.append(f"Bring {node} back: no other node has the disks of {label_list('guest', stuck)}")
     if free := next((vmid for vmid, nodes in takers.items() if nodes), None):
         command = f"clusterctl guest take {free} --from {node} --to {takers[free][0]}"
         sentences.append(after_quorum(f"If {node} is off for good: {command}", status))

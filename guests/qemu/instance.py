@@ -13,6 +13,7 @@ from typing import Any
 
 from clusterd.client import Failed
 from clusterd.host import kernel
+from clusterd.host.waiting import Deadline
 from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
 from guests.qemu.places import Process, read_record, write_record
 
@@ -91,12 +92,13 @@ class Instance:
 
     async def wait_for_output(self) -> None:
         """Wait until the last output of a QEMU that has ended is in its files (output.py)."""
-        with suppress(FileNotFoundError, TimeoutError), (self.folder / "output").open("rb") as lock:
-            async with asyncio.timeout(_OUTPUT_TIMEOUT):
-                while True:
-                    with suppress(BlockingIOError):
-                        return fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                    await asyncio.sleep(POLL / 10)
+        deadline = Deadline(_OUTPUT_TIMEOUT)
+        with suppress(FileNotFoundError), (self.folder / "output").open("rb") as lock:
+            while deadline.left:
+                with suppress(BlockingIOError):
+                    fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    return
+                await deadline.sleep_async(POLL / 10)
 
     async def quit(self) -> None:
         """End QEMU after it has written its caches; kill it if it hangs. Raises Failed if it does not end."""

@@ -18,9 +18,9 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterd.cli.output import format_size
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, UsageError
 from clusterd.config import datacenter
+from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.calls import Call, ContactLost
 from guests.cluster.majority import require_majority

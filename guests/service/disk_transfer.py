@@ -14,8 +14,8 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, NoReturn
 
-from clusterd.cli.output import format_size
 from clusterd.client import Failed
+from clusterd.text import format_size
 from guests.cluster.calls import Call
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import TIMEOUT, QemuGone, QemuRefused

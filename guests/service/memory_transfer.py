@@ -10,8 +10,8 @@ import asyncio
 import time
 from typing import Any
 
-from clusterd.cli.output import format_size
 from clusterd.client import Failed
+from clusterd.text import format_size
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import TIMEOUT, QemuGone
 from guests.service.channels import SILENCE, TLS

@@ -6,8 +6,8 @@ import asyncio
 import time
 from contextlib import suppress
 
-from clusterd.admin.guests import join_first
 from clusterd.client import ClientError, ConfigRefused
+from clusterd.text import label_list
 from guests.cluster import tree
 from guests.cluster.overview import find_other_manager
 from guests.cluster.reports import Trouble
@@ -38,7 +38,7 @@ async def _check(host: Host) -> None:
     unmet = []
     for name in [name for name in errors if name in needs][:_MAX_TROUBLES]:
         error, guests = errors[name], needs[name]
-        text = f"{me} cannot run guest{'s' * (len(guests) > 1)} {join_first(guests)}: {error.message}"
+        text = f"{me} cannot run {label_list('guest', guests)}: {error.message}"
         fix = error.hint[:1].upper() + error.hint[1:]
         unmet.append(Trouble("warning", text, fix, code="storage_not_allowed", since=since.get(fix, int(time.time()))))
     refused = tuple(sorted(errors, key=lambda name: name not in needs)[:_MAX_NAMES])

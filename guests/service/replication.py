@@ -14,9 +14,9 @@ from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 
-from clusterd.cli.output import format_size
 from clusterd.client import Conflict, Failed, LimitExceeded, NotFound
 from clusterd.config import datacenter
+from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.tree import Change
 from guests.config import jobs

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from clusterd.admin.guests import join_first
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
 from clusterd.config import held_guests
+from clusterd.text import join_first
 from guests.cluster import reports, tree
 from guests.cluster.majority import configured_votes, has_majority
 from guests.cluster.overview import find_other_manager, read_reports

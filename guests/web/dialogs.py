@@ -11,6 +11,7 @@ from starlette.requests import Request
 
 from clusterd.client import AsyncClient, ClientError, NotFound
 from clusterd.control.responses.status import Status
+from clusterd.text import plural
 from clusterd.web.dialogs.dialog import Build, Choice, Dialog, Field
 from clusterd.web.formats import plain_time, size
 from guests.cluster import numbers
@@ -155,7 +156,7 @@ async def _create(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
 async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
     overview = await read_overview(cluster)
     counts = {name: sum(row["node"] == name for row in overview.guests) for name in sorted(overview.reports)}
-    choices = tuple(Choice(name, name, f"{count} guest{'s' * (count != 1)}") for name, count in counts.items())
+    choices = tuple(Choice(name, name, plural(count, "guest")) for name, count in counts.items())
     text = "All its guests move to the other nodes, for example before maintenance. Running guests keep running."
     node = Field("NODE", "Node", choices=choices, required=True)
     return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests", unlimited=True)

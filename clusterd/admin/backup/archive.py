@@ -19,7 +19,6 @@ import json
 import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass
-from time import monotonic, sleep
 from typing import Any, NamedTuple
 
 from cfs.limits import CEILINGS, PATH_BYTES
@@ -29,6 +28,7 @@ from cfs.tree.paths import check_path
 from clusterd import __version__
 from clusterd.admin.backup import signing
 from clusterd.client import Client, Failed, NoDaemon
+from clusterd.host.waiting import Deadline
 from clusterd.mount.mirror import File, Mirror
 from transport.ids import MAX_NODE_ID
 
@@ -114,15 +114,15 @@ def _wait_until_readable(client: Client) -> None:
 
     After a start, that may take a moment. A damaged store is reported at once.
     """
-    until = monotonic() + _READABLE_TIMEOUT
+    deadline = Deadline(_READABLE_TIMEOUT)
     while True:
         try:
             client.stat("")
             return
         except Failed:
-            if monotonic() >= until or client.status()["store"]["state"] == "damaged":
+            if not deadline.left or client.status()["store"]["state"] == "damaged":
                 raise
-        sleep(0.1)
+        deadline.sleep(0.1)
 
 
 def pack(backup: Backup, signing_key: bytes = b"") -> bytes:

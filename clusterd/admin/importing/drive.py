@@ -22,6 +22,7 @@ from clusterd.admin.importing.lockstep import NO_KEY, RUN, Lockstep, Stack
 from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
+from clusterd.host.waiting import wait_until
 from clusterd.state.node_paths import NodePaths
 from transport.ids import NodeId
 from transport.io.files import write_durably
@@ -144,12 +145,11 @@ def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, s
     The reports of a dry run complete no stage, so they let no other node begin. Problems are added to `findings`.
     seconds: how long to wait for the other nodes. Ctrl-C ends the wait.
     """
-    lockstep, deadline = changeover.lockstep, time.monotonic() + seconds
+    lockstep = changeover.lockstep
     lockstep.add_facts(dry_run=True, problem="".join(one.located for one in findings.problems[:1])[:_QUOTED])
     others = changeover.expected - {lockstep.me}
     with reports.exchange_reports(lockstep), contextlib.suppress(KeyboardInterrupt):
-        while others - lockstep.reports.keys() - reports.other_key and time.monotonic() < deadline:
-            time.sleep(_POLL)
+        wait_until(lambda: not others - lockstep.reports.keys() - reports.other_key, seconds, _POLL)
     name = changeover.config.name_of
     for node in sorted(reports.other_key - lockstep.reports.keys()):
         differs = Conflict(f"{name(node)} has another key than this host", "copy one node's key to the others")

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from clusterd.client import ClientError, Failed
+from clusterd.text import plural
 
 MAX_PROBLEMS = 100
 """Problems that are listed. A damaged database may have one in every row."""
@@ -81,7 +82,7 @@ class Findings:
         if not self.problems:
             return
         count = len(self.problems) + self._unlisted
-        text = f"{count} problem{'s' * (count != 1)} on {host}; nothing was changed"
+        text = f"{plural(count, 'problem')} on {host}; nothing was changed"
         raise self._kind(
             text,
             "run the command again when all is fixed",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, Not
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig
+from clusterd.host.waiting import wait_until
 from clusterd.state.node_paths import NodePaths
 from quorum.device.credentials import PATH, DeviceCredentials
 from quorum.device.options import DeviceOptions
@@ -166,9 +166,4 @@ def confirm_vote(report: Callable[[str], None]) -> str | None:
 
 
 def _wait_for_vote(has_vote: Callable[[], bool]) -> bool:
-    deadline = time.monotonic() + quorum_device.VOTE_TIMEOUT
-    while not has_vote():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.1)
-    return True
+    return wait_until(has_vote, quorum_device.VOTE_TIMEOUT, 0.1)

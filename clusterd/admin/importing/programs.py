@@ -10,18 +10,19 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 from pathlib import Path
 from typing import NamedTuple
 
 from clusterd.admin.processes import detached, replaced_units, service
 from clusterd.client import Failed
 from clusterd.control.compat_services import SERVICES
+from clusterd.host.children import start_detached
 from clusterd.host.process_stat import start_time
 from clusterd.host.program import module_command
+from clusterd.host.waiting import wait_until
 from clusterd.state.node_paths import NodePaths
 
-_STOP_PATIENCE = 180.0
+_STOP_TIMEOUT = 180.0
 """Seconds within which a program must exit. Proxmox VE's resource manager first reports to the other nodes."""
 _UNIT_FOLDERS = ("/lib", "/usr/lib", "/usr/local/lib")
 _NAME_BYTES = 15  # of a process's name in the kernel
@@ -93,11 +94,8 @@ def stop(program: Program) -> bool:
         for pid in find_processes(program.process):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-    deadline = time.monotonic() + _STOP_PATIENCE
-    while is_running(program):
-        if time.monotonic() > deadline:
-            raise Failed(f"{program.process} is still running after {_STOP_PATIENCE:.0f} s", "see its log")
-        time.sleep(0.02)
+    if not wait_until(lambda: not is_running(program), _STOP_TIMEOUT):
+        raise Failed(f"{program.process} is still running after {_STOP_TIMEOUT:.0f} s", "see its log")
     return True
 
 
@@ -111,11 +109,10 @@ def start(program: Program) -> None:
             text = f"systemd could not start {program.unit}: {done.stderr.strip()}"
             raise Failed(text, f"run journalctl -u {program.unit}")
         return
-    command, nothing = program.command, subprocess.DEVNULL
     try:
-        subprocess.Popen(command, stdin=nothing, stdout=nothing, stderr=nothing, start_new_session=True, cwd="/")
+        start_detached(program.command)
     except OSError as error:
-        raise Failed(f"cannot start {command[0]}: {error.strerror}") from None
+        raise Failed(f"cannot start {program.command[0]}: {error.strerror}") from None
 
 
 def start_sockets(place: NodePaths) -> None:
@@ -162,9 +159,9 @@ def read_output(*command: str) -> str:
 def _run(*command: str) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
-            command, input="", capture_output=True, text=True, errors="replace", check=False, timeout=_STOP_PATIENCE
+            command, input="", capture_output=True, text=True, errors="replace", check=False, timeout=_STOP_TIMEOUT
         )
     except FileNotFoundError:
         raise Failed(f"{command[0]} is not installed on this host") from None
     except subprocess.TimeoutExpired:
-        raise Failed(f"{' '.join(command)} did not end within {_STOP_PATIENCE:.0f} s") from None
+        raise Failed(f"{' '.join(command)} did not end within {_STOP_TIMEOUT:.0f} s") from None

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from clusterd.client import Failed
 from clusterd.host import kernel
+from clusterd.host.children import start_detached
 from clusterd.host.process_stat import start_time
 from clusterd.host.program import module_environment
 from clusterd.state.node_paths import NodePaths
@@ -55,16 +56,7 @@ def start_process(
     with place.owner_rights():
         log = os.open(log_path(place, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
     with os.fdopen(log, "wb") as output:
-        process = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            start_new_session=True,
-            cwd="/",
-            env=service_environment(),
-            umask=0o027,
-        )
+        process = start_detached(command, stdout=output, stderr=output, env=service_environment(), umask=0o027)
     _file(place, name).unlink(missing_ok=True)
     # A new file never belongs to the daemon's user if root runs this command.
     run_file = os.open(_file(place, name), os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)

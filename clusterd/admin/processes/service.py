@@ -7,7 +7,6 @@ import errno
 import os
 import pwd
 import socket
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,6 +19,7 @@ from clusterd.host import proxmox
 from clusterd.host.deadlines import systemctl as systemctl
 from clusterd.host.process_stat import read_stat
 from clusterd.host.program import module_command
+from clusterd.host.waiting import Deadline, wait_until
 from clusterd.state.node_paths import NodePaths
 
 ReportStep = Callable[[str], None]
@@ -102,9 +102,9 @@ def _run_companion_jobs(*command: str) -> None:
     systemctl(*command, "--no-block", mount)
     if others := [unit for unit in others if _has_unit(unit.removesuffix(".service"))]:
         systemctl(*command, *others)
-    deadline = time.monotonic() + COMPANIONS_PATIENCE
-    while systemctl("show", "--value", "--property=Job", mount).stdout.strip() and time.monotonic() < deadline:
-        time.sleep(0.05)
+    wait_until(
+        lambda: not systemctl("show", "--value", "--property=Job", mount).stdout.strip(), COMPANIONS_PATIENCE, 0.05
+    )
 
 
 def _start_daemon(place: NodePaths) -> int:
@@ -147,10 +147,10 @@ def wait_for_companions(place: NodePaths) -> None:
     from clusterd.mount import mounting
 
     ready = {"clusterd-mount": lambda: mounting.mounted_type(MOUNT) is not None, "clusterd-web": _accepts_browsers}
-    deadline = time.monotonic() + COMPANIONS_PATIENCE
+    deadline = Deadline(COMPANIONS_PATIENCE)
     for name, is_ready in ready.items():
-        while detached.is_running(place, name) and not is_ready() and time.monotonic() < deadline:
-            time.sleep(0.02)
+        while detached.is_running(place, name) and not is_ready() and deadline.left:
+            deadline.sleep()
 
 
 def _accepts_browsers() -> bool:
@@ -293,13 +293,13 @@ def _wait_for_reply(place: NodePaths, read_exit: Callable[[], str | None]) -> in
 
     read_exit: returns the daemon's output if it has exited, otherwise None.
     """
-    deadline = time.monotonic() + START_PATIENCE
-    while time.monotonic() < deadline:
+    deadline = Deadline(START_PATIENCE)
+    while deadline.left:
         with contextlib.suppress(ClientError), Client(place.socket, name="clusterctl") as client:
             return client.status()["node"]["pid"]
         if (output := read_exit()) is not None:
             raise Failed(f"clusterd could not start: {output}")
-        time.sleep(0.02)
+        deadline.sleep()
     raise Failed(f"clusterd did not reply within {START_PATIENCE:.0f} s of being started", "see its log")
 
 

@@ -16,6 +16,7 @@ from clusterd.cli.output import print_error, printable
 from clusterd.cli.steps import prompt_new_secret, read_secret
 from clusterd.client import Conflict, NoQuorum, UsageError
 from clusterd.config.defaults import CONFIG_FILE
+from clusterd.text import plural
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -77,7 +78,7 @@ def backup(context: CommandContext) -> int:
         "warnings": warnings,
         "signer": content.signer or None,
     }
-    lock = f"for {len(keys)} public key{'s' * (len(keys) != 1)}" if keys else "with the passphrase"
+    lock = f"for {plural(len(keys), 'public key')}" if keys else "with the passphrase"
     text = f"cluster {content.cluster} at revision {content.revision}, {size} bytes, encrypted {lock}, checked"
     note = "; note this fingerprint for a restore on a new host" if signing_key else ""
     context.print_answer(answer, lambda: printable(f"{target}: {text}") + (f"\n{signed}{note}" if keys else ""))

@@ -22,6 +22,7 @@ from clusterd.cli.steps import (
 )
 from clusterd.client import Conflict, Denied, Failed, NoQuorum, NotFound, UsageError
 from clusterd.host import proxmox
+from clusterd.text import join_first
 
 if TYPE_CHECKING:
     from clusterd.admin.https_client import Trust
@@ -137,7 +138,7 @@ def token(context: CommandContext) -> int:
 def add(context: CommandContext) -> int:
     from clusterd.admin import create, join, names, storages
     from clusterd.admin import join_info as invitation
-    from clusterd.admin.guests import check_no_pmxcfs_guests, find_guests, join_first
+    from clusterd.admin.guests import check_no_pmxcfs_guests, find_guests
     from clusterd.admin.https_client import HttpsClient, find_port
     from clusterd.admin.processes import service
     from clusterd.admin.undo import resume

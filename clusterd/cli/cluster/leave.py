@@ -8,6 +8,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, check_may_change, confirm
 from clusterd.client import Client, Conflict, Failed, NoDaemon, NoQuorum, NotFound
+from clusterd.text import join_first
 
 if TYPE_CHECKING:
     from clusterd.admin.exposure import Exposure
@@ -64,7 +65,6 @@ def delnode(context: CommandContext) -> int:
 
 def describe_review(name: str, review: list[Exposure]) -> str:
     """Return a line for each thing to review, with its command."""
-    from clusterd.admin.guests import join_first
 
     lines = [f"{name} could read and change everything. If it may be in the wrong hands, review or replace:"]
     width = max(len(one.command) for one in review)
@@ -105,7 +105,6 @@ def _already_removed(context: CommandContext, client: Client) -> int:
 
 
 def _next_steps(name: str, left: Leftovers, files: str) -> str:
-    from clusterd.admin.guests import join_first
 
     lines = [""]
     if left.files:
@@ -223,7 +222,7 @@ def _standalone_steps(name: str, others: list[str], alone: bool) -> str:
     """Describe the administrator's next steps."""
     lines = ["", f"{name} is standalone now. To add it to a cluster, run: clusterctl add ADDR"]
     if others:
-        shown = ", ".join(f"nodes/{other}" for other in others[:4]) + (", ..." if len(others) > 4 else "")
+        shown = join_first([f"nodes/{other}" for other in others], 4)
         lines.append(f"It still has the other nodes' files, which you can remove: {shown}")
     if alone:
         lines.append(f"The cluster still lists it. On a member, run: clusterctl delnode {name}")

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.context import CommandContext
 from clusterd.client import Conflict
+from clusterd.text import plural
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -54,6 +55,6 @@ def _check_options(context: CommandContext, found: ClusterConfig) -> None:
             raise Conflict(f"{already}, with the address {present} on link {link}", hint)
     if context["votes"] not in (None, me.votes):
         hint = f"run `clusterctl set-votes {me.name} {context['votes']}`"
-        raise Conflict(f"{already}, with {me.votes} vote{'s' * (me.votes != 1)}", hint)
+        raise Conflict(f"{already}, with {plural(me.votes, 'vote')}", hint)
     if context["nodeid"] not in (None, me.id):
         raise Conflict(f"{already}, with the id {me.id}", "omit --nodeid")

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client import Conflict, Failed, NoDaemon, UsageError
+from clusterd.text import join_names, plural
 
 if TYPE_CHECKING:
     from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery
@@ -138,7 +139,7 @@ def _copy(copy: Copy, seen: Recovery) -> str:
     """Describe the files on an online node."""
     wrote = f", last write {_time(copy['last_write'])}" if copy["last_write"] else ""
     later = copy.get("unsettled")
-    more = f", {later} later write{'s' * (later != 1)} not yet committed" if later else ""
+    more = f", {plural(later, 'later write')} not yet committed" if later else ""
     text = f"revision {copy['revision']}{wrote}{more}, epoch {copy['epoch'] or '-'}"
     if not copy["reliable"]:
         text = f"damaged, readable up to {text}" if copy["log_index"] else "no readable files"
@@ -245,7 +246,7 @@ def _names(nodes: Iterable[Missing]) -> str:
 
 
 def _joined(names: list[str]) -> str:
-    return printable(" and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names))
+    return printable(join_names(names, limit=len(names)))
 
 
 def _is(nodes: Sized) -> str:

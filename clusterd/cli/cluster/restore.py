@@ -14,6 +14,7 @@ from clusterd.cli.files.files import read_content
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, check_may_change, confirm, is_interactive, prompt_secret, read_secret
 from clusterd.client import Conflict, Failed, NoDaemon, NotFound, UsageError
+from clusterd.text import join_first
 
 if TYPE_CHECKING:
     from cfs.tree.entries import StateImage
@@ -81,7 +82,6 @@ def _date(backup: Backup) -> str:
 def _restore_files(context: CommandContext, client: Client, backup: Backup, origin: Origin) -> int:
     from clusterd.admin.backup import access, restored_tree
     from clusterd.admin.files.restoring import Restoration, compare, current_entries, exclusion_reason, find_revived
-    from clusterd.admin.guests import join_first
     from clusterd.config import held_guests
 
     cluster = client.connect().cluster
@@ -230,11 +230,11 @@ def _describe_limits(place: NodePaths, arbiter: OldArbiter | None, held: list[in
     if arbiter and arbiter.heuristics:
         yield "its heuristics are left out too; set them again after `clusterctl qdevice setup`"
     if held:
-        yield f"these guests are held, because the original cluster may still run them: {guests.join_first(held)}"
+        yield f"these guests are held, because the original cluster may still run them: {join_first(held)}"
     if held and proxmox.is_installed():
         yield _PROXMOX_STARTS
     if create.standalone_config(place) and (own := guests.find_guests(place, create.node_names(place)).own):
-        yield f"the files of this host's own guests are quarantined, which stops them: {guests.join_first(own)}"
+        yield f"the files of this host's own guests are quarantined, which stops them: {join_first(own)}"
 
 
 def _warn(steps: Steps, host: NewHost, same_name: str | None) -> None:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable, styled, write
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NoQuorum, UsageError
+from clusterd.text import join_first, plural
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -254,7 +255,6 @@ def link_add(context: CommandContext) -> int:
 
 
 def link_change(context: CommandContext) -> int:
-    from clusterd.admin.guests import join_first
     from clusterd.config import amend
 
     link, given = context["K"], context["NODE=ADDR"] or []
@@ -313,7 +313,7 @@ def set_votes(context: CommandContext) -> int:
         present, answers = config_edit.configured_votes(client, node["id"]), list[dict[str, Any]]()
 
         def describe(count: int) -> str:
-            return f"{node['name']} has {count} vote{'s' * (count != 1)}"
+            return f"{node['name']} has {plural(count, 'vote')}"
 
         def apply(edit: Edit, count: int) -> None:
             answers.append(apply_change(context, client, edit, describe(count)))

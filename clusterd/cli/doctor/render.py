@@ -8,8 +8,8 @@ from rich.table import Table
 from rich.text import Text
 
 from clusterd.cli.doctor.finding import Finding
-from clusterd.cli.output import format_since
 from clusterd.health.problems import CHECK_TITLES
+from clusterd.text import format_since
 
 
 def findings(rows: Iterable[tuple[str, Finding]]) -> Table:

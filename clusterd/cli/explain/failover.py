@@ -12,6 +12,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.client.errors import Failed
 from clusterd.config.timing import FORMING, detection_time, harmless_pause, link_down_time
+from clusterd.text import join_names
 from quorum.lease import VerdictLease
 
 if TYPE_CHECKING:
@@ -141,8 +142,8 @@ class FailoverReport:
         lines = []
         down = {link.link: link_down_time(link) for link in self.links}
         for (used, others), names in alike.items():
-            peers = _shorten(names)
-            over = f"link{'s' * (len(used) > 1)} {_shorten([str(link) for link in used])}"
+            peers = join_names(names, limit=4)
+            over = f"link{'s' * (len(used) > 1)} {join_names([str(link) for link in used], limit=4)}"
             if others:
                 then = ", then ".join(f"link {link}" for link in others)
                 lines.append(f"{peers}: data uses {over}; {down[used[0]]:.2f} s after a failure, it switches to {then}")
@@ -175,9 +176,3 @@ class FailoverReport:
         up = {row["link"]: row["active"] for row in rows if row["state"] == "up"}
         order = [link.link for link in self.links if link.link in up]
         return [link for link in order if up[link]], [link for link in order if not up[link]]
-
-
-def _shorten(names: list[str]) -> str:
-    if len(names) > 4:
-        return f"{', '.join(names[:3])} and {len(names) - 3} more"
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))

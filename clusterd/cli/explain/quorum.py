@@ -13,7 +13,7 @@ from clusterd.client.errors import Failed
 from clusterd.health.device_summary import missing_vote
 from clusterd.health.may_fail import describe_obstacle, describe_tolerance
 from clusterd.health.verdict import cluster_state
-from clusterd.text import join_names, number_word
+from clusterd.text import join_names, number_word, plural
 from quorum.options import QuorumOptions
 from quorum.what_if import Outcome, QuorumForecast, VoterKind
 
@@ -233,13 +233,13 @@ class QuorumReport:
         if len(kinds) == 1:
             return "any node" if other is None else "any two"
         if other == one:
-            return f"two with {_votes(one[0])}" if self._votes_differ else "any two others"
+            return f"two with {plural(one[0], 'vote')}" if self._votes_differ else "any two others"
         if other is not None:
             is_any = len(kinds[other]) > 1 and not self._votes_differ
             return f"{self._describe(kinds, one)} and {'another' if is_any else self._describe(kinds, other)}"
         if len(kinds[one]) == 1:
             return self._name(kinds[one][0])
-        return f"one with {_votes(one[0])}" if self._votes_differ else "any other"
+        return f"one with {plural(one[0], 'vote')}" if self._votes_differ else "any other"
 
     @property
     def _votes_differ(self) -> bool:
@@ -287,7 +287,7 @@ class QuorumReport:
                 options.tracks_expected and not options.allow_downscale,
                 "expected_votes_tracking: the expected votes never decrease",
             ),
-            (options.device, f"device: {self._device} has {_votes(options.votes_of_device)}"),
+            (options.device, f"device: {self._device} has {plural(options.votes_of_device, 'vote')}"),
         )
         return [text for active, text in explanations if active]
 
@@ -326,10 +326,6 @@ class QuorumReport:
 
     def _names(self, nodes: Iterable[int], last: str = " and ") -> str:
         return join_names([self._name(node) for node in nodes], last)
-
-
-def _votes(count: int) -> str:
-    return f"{count} vote{'s' * (count != 1)}"
 
 
 def _any(count: int) -> str:

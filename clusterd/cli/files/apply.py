@@ -16,6 +16,7 @@ from typing import Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.files.files import read_content, write_options
 from clusterd.client import Failed, UsageError
+from clusterd.text import plural
 
 _WORDS = {
     "if": "if PATH REVISION",
@@ -45,7 +46,7 @@ def apply(context: CommandContext) -> int:
         raise Failed("the list contains no changes", "clusterctl fs apply --help")
     with context.client() as client:
         done = client.transaction(parts, conditions, **write_options(context))
-    changes = f"{len(parts)} change{'s' * (len(parts) != 1)}"
+    changes = plural(len(parts), "change")
     context.print_answer(done, lambda: f"{changes} made at revision {done['revision']}")
     return 0
 

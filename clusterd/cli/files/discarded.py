@@ -25,6 +25,7 @@ from clusterd.client import (
     NotFound,
     UsageError,
 )
+from clusterd.text import plural
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
@@ -194,7 +195,7 @@ def _copy(context: CommandContext, ident: str, chosen: list[DiscardedEntry]) -> 
     except OSError as error:
         raise Failed(f"{error.filename or root}: {error.strerror or error}") from None
     answer = {"id": ident, "directory": str(root), "files": files, "incomplete": parts}
-    text = f"{files} file{'s' * (files != 1)} copied to {printable(str(root))}"
+    text = f"{plural(files, 'file')} copied to {printable(str(root))}"
     text += "".join(f"\n{printable(path)}  skipped: its content is incomplete" for path in parts)
     context.print_answer(answer, lambda: text)
     return 0

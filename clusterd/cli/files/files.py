@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error, printable
 from clusterd.client import Failed, UsageError
+from clusterd.text import plural
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -225,5 +226,5 @@ def written_line(written: Written) -> str:
     where = ", ".join(str(node) for node in written["durable_on"])
     size = written["size"]
     nodes = f"node{'s' * (len(written['durable_on']) != 1)} {where}"
-    bytes_ = f"{size} byte{'s' * (size != 1)}"
+    bytes_ = plural(size, "byte")
     return f"{printable(written['path'])}  revision {written['revision']}, {bytes_}, stored on {nodes}"

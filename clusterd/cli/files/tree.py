@@ -9,8 +9,9 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.cli.output import format_size, printable, styled
+from clusterd.cli.output import printable, styled
 from clusterd.client import NotFound
+from clusterd.text import format_size, plural
 
 if TYPE_CHECKING:
     from clusterd.client import Client
@@ -75,7 +76,7 @@ def _drawing(client: Client, root: Entry, depth: int) -> Iterator[str]:
         data += entry["size"]
         above = "".join(gap if last else bar for last in lasts[:-1])
         yield above + (corner if lasts[-1] else branch) + _line(entry, entry["path"].rpartition("/")[2])
-    counted = f"{directories} director{'y' if directories == 1 else 'ies'}, {files} file{'s' * (files != 1)}"
+    counted = f"{directories} director{'y' if directories == 1 else 'ies'}, {plural(files, 'file')}"
     yield f"\n{counted}, {format_size(data)}"
 
 

@@ -12,6 +12,7 @@ from clusterd.client import Client, ClientError
 from clusterd.control.codes import ARBITER
 from clusterd.lab import actions, layout, waiting
 from clusterd.lab.layout import Lab
+from clusterd.text import plural
 
 _STATUS_TIMEOUT = 0.5  # seconds to wait for each daemon's status
 
@@ -43,7 +44,7 @@ def up(context: CommandContext) -> int:
         _print_log(context, error)
         raise
     if not context.json and not context["no-wait"]:
-        nodes = f"{len(lab.ids)} node{'s' * (len(lab.ids) != 1)}{' and an arbiter' if lab.arbiter else ''}"
+        nodes = f"{plural(len(lab.ids), 'node')}{' and an arbiter' if lab.arbiter else ''}"
         context.print(f"Cluster of {nodes} ready after {time.monotonic() - started:.1f} s")
     _print_status(context, lab)
     if not context.json:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from clusterd.cli.render import BAD, DIM, GOOD, format_ids, new_table, or_dash
+from clusterd.cli.render import BAD, DIM, GOOD, new_table, or_dash
+from clusterd.text import format_ids, plural
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Cut
@@ -41,7 +42,7 @@ def lab(answer: dict[str, Any], views: dict[int, Any]) -> RenderableType:
         table.add_row(f"{node['id']} {node['name']}", *_lab_process(node), *details)
     if arbiter := answer["arbiter"]:
         table.add_row("arbiter", *_lab_process(arbiter), "", "", "", "")
-    shape = f"{_count(len(answer['nodes']), 'node')}, {_count(answer['links'], 'link')}"
+    shape = f"{plural(len(answer['nodes']), 'node')}, {plural(answer['links'], 'link')}"
     head = f"Lab {answer['lab']}: {shape}, 127.{answer['base']}.LINK.NODE"
     web = [f"{node['name']} {node['web']}" for node in answer["nodes"] if node["web"]][:_WEB_SHOWN]
     notes = [Text(f"Web:   {', '.join(web)}", DIM)] if web else []
@@ -63,10 +64,6 @@ def _format_exit(code: int) -> str:
         return signal.Signals(code - 128).name if code > 128 else f"exit {code}"
     except ValueError:
         return f"exit {code}"
-
-
-def _count(number: int, word: str) -> str:
-    return f"{number} {word}" + "s" * (number != 1)
 
 
 def _cut_lines(cuts: list[Cut]) -> Iterable[Text]:

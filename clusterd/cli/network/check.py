@@ -16,6 +16,7 @@ from clusterd.host import interfaces
 from clusterd.host.deadlines import look_up
 from clusterd.netcheck import findings as verdict
 from clusterd.netcheck import one_time_code
+from clusterd.text import format_percent, join_names, plural
 from transport.ids import FIRST_PORT, MAX_LINKS
 from transport.link.events import format_address
 
@@ -93,7 +94,7 @@ def _measure_host(context: CommandContext, secret: bytes) -> int:
     with client:
         known = {port["link"]: int(verdict.port_of(port["local"])) for port in client.ports()["ports"]}
         if len(context["ADDR"]) > len(known) and not any(_split(text)[1] for text in context["ADDR"]):
-            links = f"{len(known)} link{'s' * (len(known) != 1)}"
+            links = plural(len(known), "link")
             raise UsageError(f"{len(context['ADDR'])} addresses given, but this node has {links}", _HELP)
         targets = [_target(text, place, known) for place, text in enumerate(context["ADDR"])]
         rows = client.probe(targets, secret, seconds)["probes"]
@@ -228,7 +229,7 @@ def _print_received(context: CommandContext, heard: list[ProbeHeard]) -> int:
     def human() -> str:
         lines = []
         for each in heard:
-            lost = "none lost" if not each["loss"] else f"{verdict.percent(each['loss'])} lost on the way to this host"
+            lost = "none lost" if not each["loss"] else f"{format_percent(each['loss'])} lost on the way to this host"
             lines.append(f"Link {each['link']}: {each['heard']} packets from {each['remote']}, {lost}.")
         return "\n".join([*lines, "The other host prints the result."])
 
@@ -275,7 +276,7 @@ def _span(numbers: list[int]) -> str:
         return f"port {numbers[0]}"
     if numbers[-1] - numbers[0] == len(numbers) - 1:
         return f"ports {numbers[0]} to {numbers[-1]}"
-    return f"ports {verdict.join_names([str(number) for number in numbers])}"
+    return f"ports {join_names([str(number) for number in numbers])}"
 
 
 def _seconds(context: CommandContext) -> float:

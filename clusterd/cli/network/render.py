@@ -11,7 +11,8 @@ from rich.text import Text
 
 from clusterd.cli.output import printable
 from clusterd.control.responses.network import ProbeRow
-from clusterd.netcheck.findings import Finding, milliseconds, percent, worst_level
+from clusterd.netcheck.findings import Finding, worst_level
+from clusterd.text import format_milliseconds, format_percent
 
 _COLORS = {"good": "green", "usable": "yellow", "bad": "bold red"}
 _SUMMARY = {
@@ -58,10 +59,10 @@ def _figures(row: ProbeRow) -> tuple[Text | str, ...]:
         state = {"refused": "refused", "unmeasured": "-"}.get(row["state"], "no reply")
         return Text(state, _COLORS["bad"] if state != "-" else ""), "", "", "", ""
     return (
-        milliseconds(row["latency_s"] or 0.0),
-        milliseconds(row["latency_max_s"] or 0.0),
-        milliseconds(row["jitter_s"] or 0.0),
-        _both(percent(row["loss_there"] or 0.0), percent(row["loss_back"] or 0.0)),
+        format_milliseconds(row["latency_s"] or 0.0),
+        format_milliseconds(row["latency_max_s"] or 0.0),
+        format_milliseconds(row["jitter_s"] or 0.0),
+        _both(format_percent(row["loss_there"] or 0.0), format_percent(row["loss_back"] or 0.0)),
         _both(str(row["mtu_there"] or "-"), str(row["mtu_back"] or "-")),
     )
 

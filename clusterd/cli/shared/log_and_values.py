@@ -11,6 +11,7 @@ from clusterd.cli.files.files import print_data, read_content
 from clusterd.cli.output import print_error, printable
 from clusterd.client import Missed, UsageError
 from clusterd.control.log_kinds import is_daemon_tag
+from clusterd.text import plural
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import LogEntry
@@ -81,7 +82,7 @@ def set_value(context: CommandContext) -> int:
     data = read_content(None) if given in (None, "-") else os.fsencode(given)
     with context.client() as client:
         done = client.set_value(context["KEY"], data)
-    result = f"set, {done['size']} byte{'s' * (done['size'] != 1)}" if done["size"] else "deleted"
+    result = f"set, {plural(done['size'], 'byte')}" if done["size"] else "deleted"
     context.print_answer(done, lambda: f"{printable(done['key'])}  {result}")
     return 0
 

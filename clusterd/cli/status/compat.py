@@ -13,6 +13,7 @@ from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.compat_services import SERVICES
 from clusterd.health.problems import warning
 from clusterd.host.socket_names import find_holder
+from clusterd.text import format_age
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -132,6 +133,6 @@ def _render(answer: Programs, problems: list[Problem]) -> RenderableType:
     for pid, rows in processes.items():
         services = ", ".join(sorted({row["service"] for row in rows}))
         groups = ", ".join(sorted({row["group"] for row in rows} - {""}))
-        age = render.format_age(time.time() - min(row["since"] for row in rows))
+        age = format_age(time.time() - min(row["since"] for row in rows))
         table.add_row(*map(printable, (rows[0]["name"], str(pid), services, groups or "-", age)))
     return Group(*parts, table)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.requests.joining import JoiningHost
+from clusterd.text import join_first
 from transport.config import NodeConfig
 from transport.ids import MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
 
@@ -68,13 +69,13 @@ def check_host(
     elif abs(host.skew) >= CLOCK_WARNING:
         warnings.append(f"{_clocks(host.skew)}: synchronize both clocks with a time service")
     if new := sorted(set(host.guests) - set(known)):
-        text = f"{host.name} has guests ({_list(new)}), whose ids may be in use in the cluster"
+        text = f"{host.name} has guests ({join_first(new, 5)}), whose ids may be in use in the cluster"
         problems.append(Problem(f"{text}: back them up, remove them, and restore them under other ids", True))
     if same := sorted(set(host.guests) & set(known)):
-        text = f"{host.name} has guests ({_list(same)}) that the cluster already lists for {host.name}"
+        text = f"{host.name} has guests ({join_first(same, 5)}) that the cluster already lists for {host.name}"
         problems.append(Problem(f"{text}: with --force, the cluster's files replace this host's", True))
     if more := sorted(set(known) - set(host.guests)):
-        text = f"the cluster's files contain guests of an earlier node {host.name} ({_list(more)})"
+        text = f"the cluster's files contain guests of an earlier node {host.name} ({join_first(more, 5)})"
         warnings.append(f"{text}, which will belong to this host")
     if host.version.split(".")[:1] != version.split(".")[:1]:
         problems.append(
@@ -93,10 +94,6 @@ def check_host(
     if len(config.transport.nodes) >= MAX_RING_MEMBERS:
         problems.append(Problem(f"the cluster already has {MAX_RING_MEMBERS} nodes, which is the maximum"))
     return problems, warnings
-
-
-def _list(guests: Sequence[int]) -> str:
-    return ", ".join(map(str, guests[:5])) + (", ..." if len(guests) > 5 else "")
 
 
 def _identity(host: JoiningHost, nodes: Sequence[NodeConfig], online: Collection[NodeId]) -> list[Problem]:

@@ -12,6 +12,7 @@ from functools import partial
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.server.admission.admission import Cluster
+from clusterd.text import plural
 from transport.core import Log
 from transport.errors import ClusterError
 
@@ -46,8 +47,6 @@ class DeviceVotes:
                 await self._cluster.configure(amend.next_version(draft.text, edit))
                 draft = ConfigDraft(self._cluster.config.text)
             if not self._checked:
-                self._cluster.write_log(
-                    f"the quorum device has {votes} vote{'s' * (votes != 1)} now, to suit the nodes"
-                )
+                self._cluster.write_log(f"the quorum device has {plural(votes, 'vote')} now, to suit the nodes")
         except ClusterError as error:  # another change is in progress, or the members need the device's votes
             self._log.debug(f"quorum device: its votes cannot be changed yet: {error}")

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from clusterd.server.handlers.allowance import Allowance
+from clusterd.text import plural
 from transport.core import Log
 
 SUMMARY_INTERVAL = 600.0
@@ -63,4 +64,4 @@ class FailedLogins:
         sources = [f"{n} from {'this host' if at == '-' else at}" for at, n in addresses.most_common(3)]
         sources += ["others from further addresses"] * (len(addresses) > 3)
         minutes = SUMMARY_INTERVAL / 60
-        self._summarize(f"{count} failed login{'s' * (count != 1)} in {minutes:.0f} minutes: {', '.join(sources)}")
+        self._summarize(f"{plural(count, 'failed login')} in {minutes:.0f} minutes: {', '.join(sources)}")

@@ -11,7 +11,6 @@ A recovery starts only after the operator has confirmed the members and the revi
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -24,6 +23,7 @@ from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery, Step
+from clusterd.host.waiting import wait_until_async
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.record import clean
 from clusterd.server.handlers.status import ring_text
@@ -184,7 +184,7 @@ class ManualRecovery:
         if self._node.active_config.config.device is not None and not arbiter:
             await self._remove_arbiter(done, "it has not recorded the recovery")  # it could vote for the lost nodes
         elif seen["removes_arbiter"]:
-            await self._until(self._has_settled, _LEADS)
+            await wait_until_async(self._has_settled, _LEADS, _POLL)
             await self._lower_expected(done)
             await self._remove_arbiter(done, "half of the nodes cannot be removed while it votes")
         remaining = await self._remove([missing["id"] for missing in seen["missing"]], done)
@@ -223,7 +223,7 @@ class ManualRecovery:
             found = replica.survey()
             return not replica.write_refusal() or (found.leader is None and not found.objection)
 
-        await self._until(opened_or_never, _OPENS)
+        await wait_until_async(opened_or_never, _OPENS, _POLL)
 
     @property
     def _has_witness(self) -> bool:
@@ -251,17 +251,19 @@ class ManualRecovery:
             claim = await self._inform_arbiter()
             done.append({"what": "arbiter", "text": "the arbiter has recorded the recovery, and votes for this node"})
         self._driver.call_core(lambda now: self._node.recover(now, claim, arbiter_lost=not arbiter))
-        if not await self._until(lambda: not replica.recovering, _LEADS):
+        if not await wait_until_async(lambda: not replica.recovering, _LEADS, _POLL):
             raise OutcomeUnknown("the recovered store is still being written: run `clusterctl status`")
         if replica.log.era == era:
             if trouble := replica.disk_trouble():
                 raise DiskFailed(f"{trouble}. The store is unchanged")
             raise Conflict("the members have changed. The store is unchanged. Check the members, then try again")
-        if not await self._until(lambda: not replica.write_refusal() and not replica.survey().needed, _LEADS):
+        if not await wait_until_async(
+            lambda: not replica.write_refusal() and not replica.survey().needed, _LEADS, _POLL
+        ):
             text = "the tree of this node has been chosen but does not accept writes yet"
             raise OutcomeUnknown(f"{text}: run `clusterctl status`")
         done.append({"what": "store", "text": f"the tree of this node is authoritative (era {replica.log.era})"})
-        await self._until(lambda: set(self._members) <= replica.status().voter_set.keys(), _OPENS)
+        await wait_until_async(lambda: set(self._members) <= replica.status().voter_set.keys(), _OPENS, _POLL)
 
     async def _inform_arbiter(self) -> RecoveryClaim | None:
         """Have the arbiter record the recovery first. Otherwise, it could vote for nodes without these writes.
@@ -272,7 +274,7 @@ class ManualRecovery:
         if claim is None:
             return None
         self._driver.call_core(self._node.on_device_input, device.confirm_recovery, claim)
-        if not await self._until(lambda: device.has_recorded(claim), _OPENS):
+        if not await wait_until_async(lambda: device.has_recorded(claim), _OPENS, _POLL):
             raise Refused("the arbiter has not recorded the recovery. The store is unchanged. Try again")
         return claim
 
@@ -307,15 +309,6 @@ class ManualRecovery:
 
     def _names(self, nodes: Iterable[NodeId]) -> str:
         return ", ".join(self._node.active_config.config.name_of(node) for node in nodes)
-
-    async def _until(self, condition: Callable[[], bool], seconds: float) -> bool:
-        """Wait until `condition` returns True. Return False if that takes longer than `seconds`."""
-        until = self._loop.time() + seconds
-        while not condition():
-            if self._loop.time() >= until:
-                return False
-            await asyncio.sleep(_POLL)
-        return True
 
 
 def _without(draft: ConfigDraft, nodes: Iterable[NodeId]) -> None:

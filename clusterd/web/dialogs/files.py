@@ -10,6 +10,7 @@ from cfs.tree.permissions import may_contain_private
 from clusterd.client import AsyncClient, Denied
 from clusterd.control.responses.files import Entry
 from clusterd.control.responses.status import Status
+from clusterd.text import plural
 from clusterd.web import formats
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from clusterd.web.tree_paths import normal_path
@@ -102,7 +103,7 @@ async def _describe_loss(cluster: AsyncClient, entry: Entry) -> str:
         return f"This deletes the file with {formats.size(entry['size'])} on all nodes. {kept}"
     listing = await anext(cluster.pages(entry["path"], recursive=True))
     rows = listing["entries"]
-    count = f"{'more than ' if listing['more'] else ''}{len(rows)} {'entry' if len(rows) == 1 else 'entries'}"
+    count = f"{'more than ' if listing['more'] else ''}{plural(len(rows), 'entry', 'entries')}"
     size = sum(row["size"] for row in rows)
     return f"This deletes the directory with {count} ({formats.size(size)}) on all nodes. {kept}"
 

@@ -12,6 +12,7 @@ from clusterd.client import AsyncClient, NotFound
 from clusterd.config import datacenter
 from clusterd.control.responses.status import Status
 from clusterd.netcheck.shared_networks import SharedNetwork
+from clusterd.text import join_names
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from clusterd.web.file_text import text_of
 from clusterd.web.formats import link_speed
@@ -99,8 +100,7 @@ def _choices(
 
 
 def _list_addresses(addresses: Mapping[str, str]) -> str:
-    listed = ", ".join(f"{name} {address}" for name, address in list(addresses.items())[:_LISTED])
-    return f"{listed} and {len(addresses) - _LISTED} more" if len(addresses) > _LISTED else listed
+    return join_names([f"{name} {address}" for name, address in addresses.items()], ", ", limit=_LISTED, shown=_LISTED)
 
 
 def _contains(network: SharedNetwork, link: LinkSettings) -> bool:

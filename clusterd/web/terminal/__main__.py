@@ -17,6 +17,7 @@ from clusterd import __version__
 from clusterd.client import Client, ClientError, Denied, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import configure_logging
+from clusterd.host.waiting import Deadline
 from clusterd.web.terminal.messages import MAX_LINE, InvalidMessage, Opening
 from clusterd.web.terminal.session import Session
 
@@ -97,13 +98,13 @@ def record_end(path: str, address: str, user: str, seconds: float) -> None:
     """Write the end and the duration of a session to the cluster log. The user's credential may have expired."""
     minutes, rest = divmod(round(seconds), 60)
     duration = f"{f'{minutes} min ' if minutes else ''}{rest} s"
-    deadline = time.monotonic() + _RECORD_WITHIN
-    while time.monotonic() < deadline:
+    deadline = Deadline(_RECORD_WITHIN)
+    while deadline.left:
         with contextlib.suppress(NoDaemon), Client(path, name="clusterd-terminal") as client:
             text = f"a terminal was closed after {duration} (by {user} from {address})"
             client.write_log(text, tag=_NAME, user=user)
             return
-        time.sleep(1.0)
+        deadline.sleep(1.0)
 
 
 if __name__ == "__main__":

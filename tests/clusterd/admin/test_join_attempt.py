@@ -161,6 +161,7 @@ class Host:
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     made = Host(tmp_path)
     monkeypatch.setattr(join, "time", made)
+    monkeypatch.setattr("clusterd.host.waiting.time", made)
     monkeypatch.setattr(join, "service", made)
     monkeypatch.setattr(join, "Client", lambda *_, **__: contextlib.nullcontext(made))
     monkeypatch.setattr(guard, "clean_up_if_killed", made.clean_up_if_killed)

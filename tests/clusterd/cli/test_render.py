@@ -11,7 +11,7 @@ from rich.console import Console
 
 from clusterd.cli import render
 from clusterd.cli.lab.render import lab
-from clusterd.cli.output import format_moment
+from clusterd.text import format_age, format_moment
 from tests.clusterd.fake import FakeBackend
 
 
@@ -215,7 +215,7 @@ def test_lines_are_not_wrapped_in_a_pipe(capsys: pytest.CaptureFixture[str], mon
     "seconds, words", [(0.0, "0 s"), (59.0, "59 s"), (60.0, "1 min"), (7200.0, "2 h"), (90000.0, "1 d")]
 )
 def test_ages(seconds: float, words: str):
-    assert render.format_age(seconds) == words
+    assert format_age(seconds) == words
 
 
 def test_status_with_removed_data_holders() -> None:

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from clusterd.host.interfaces import InterfaceAddress
-from clusterd.netcheck.findings import Finding, join_names, judge_network, milliseconds, worst_level
+from clusterd.netcheck.findings import Finding, judge_network, list_hosts, worst_level
+from clusterd.text import format_milliseconds
 from tests.clusterd.fake_network import row
 
 
@@ -102,7 +103,7 @@ def test_nodes_with_the_same_problem_share_a_finding():
     (found,) = judged(*rows)
     assert found["message"].startswith("Link 0 to n2, n3, n4, n5, n6 and 24 more does not work")
     assert len(found["nodes"]) == 29
-    assert [join_names(names) for names in (["a"], ["a", "b"], ["a", "b", "c"])] == ["a", "a and b", "a, b and c"]
+    assert [list_hosts(names) for names in (["a"], ["a", "b"], ["a", "b", "c"])] == ["a", "a and b", "a, b and c"]
 
 
 def held(ip: str, interface: str, loopback: bool = False) -> InterfaceAddress:
@@ -129,7 +130,7 @@ def test_links_on_one_network_are_not_redundant():
 
 def test_durations_have_two_digits():
     """Durations are rounded to two significant digits, without trailing zeros."""
-    assert [milliseconds(s) for s in (0.00021, 0.005, 0.0124, 0.00995, 1.5, 0)] == [
+    assert [format_milliseconds(s) for s in (0.00021, 0.005, 0.0124, 0.00995, 1.5, 0)] == [
         "0.21 ms",
         "5 ms",
         "12 ms",
