@@ -1,8 +1,22 @@
-"""Defines paths in the tree, mainly those where Proxmox VE's programs expect certificates."""
+"""Defines the paths in the tree that clusterd's programs use. Most are those that Proxmox VE expects."""
 
 from __future__ import annotations
 
 CONFIGURATION = "corosync.conf"
+DATACENTER, STORAGES, REPLICATION_JOBS = "datacenter.cfg", "storage.cfg", "replication.cfg"
+PROTECTED_GUESTS, HELD_GUESTS = "ha/guests", "ha/held"
+LOCKS, LEASES = "priv/lock", "priv/lease"
+"""The store enforces rules for these two directories (cfs/tree/locks.py, cfs/tree/leases.py)."""
+
+JOIN_PASSWORD, JOIN_TOKENS = "priv/join-password", "priv/join-token"
+OLD_JOIN_FAILURES = "priv/join-failures"
+"""The file in which older versions count wrong passwords."""
+WEB_FOLDER = "priv/web"
+WEB_USERS, API_TOKENS = f"{WEB_FOLDER}/users", f"{WEB_FOLDER}/tokens"
+SESSION_SALT = f"{WEB_FOLDER}/session-salt"
+"""Random bytes on which the signatures of session tickets depend."""
+PROXMOX_TOKENS = "priv/token.cfg"
+KNOWN_HOSTS, AUTHORIZED_KEYS = "priv/known_hosts", "priv/authorized_keys"
 AUTHORITY, AUTHORITY_KEY = "pve-root-ca.pem", "priv/pve-root-ca.key"
 
 JOINING_FOLDER = "priv/joining"
@@ -34,3 +48,8 @@ def own_certificate_path(node: str) -> str:
 
 def own_key_path(node: str) -> str:
     return f"nodes/{node}/pveproxy-ssl.key"
+
+
+def hold_path(vmid: int | str) -> str:
+    """Return the path of the file that keeps a restored guest from starting (config/held_guests.py)."""
+    return f"{HELD_GUESTS}/{vmid}"

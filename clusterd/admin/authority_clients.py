@@ -6,9 +6,9 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
-from clusterd.auth.web_users import TOKEN_USES, TOKENS, decode_token_uses
+from clusterd.auth.web_users import TOKEN_USES, decode_token_uses
 from clusterd.client import Client, Denied, NotFound
-from clusterd.paths import AUTHORITY, own_certificate_path
+from clusterd.paths import API_TOKENS, AUTHORITY, own_certificate_path
 
 RECENT_DAYS = 30
 
@@ -25,7 +25,7 @@ def find_affected(client: Client, removed: str = "") -> list[str]:
             values.append(client.value(TOKEN_USES, node)["data"])
     uses = last_uses(values)
     with suppress(Denied, NotFound):
-        tokens = {entry["path"].rpartition("/")[2] for entry in client.ls(TOKENS)["entries"]}
+        tokens = {entry["path"].rpartition("/")[2] for entry in client.ls(API_TOKENS)["entries"]}
         uses = {name: then for name, then in uses.items() if name in tokens}
     return describe_affected(removed, nodes, own, uses, time.time())
 

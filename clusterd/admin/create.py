@@ -21,6 +21,7 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal
+from clusterd.paths import JOIN_PASSWORD
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
 from clusterd.state.node_paths import NodePaths
@@ -127,12 +128,12 @@ def set_password(client: Client, new: str) -> bool:
     """Set the password for adding nodes, and keep its second factor. Return False if it is already set."""
     present, revision = b"", 0
     with contextlib.suppress(NotFound):
-        found = client.cat(password.PATH)
+        found = client.cat(JOIN_PASSWORD)
         present, revision = found["data"], found["revision"]
         if password.was_checked(present) and password.matches(new, totp.password_part(present)):
             return False
     client.mkdir("priv", parents=True)
-    client.cas(password.PATH, totp.keep_factor(present, password.password_file(new)), revision)
+    client.cas(JOIN_PASSWORD, totp.keep_factor(present, password.password_file(new)), revision)
     return True
 
 

@@ -11,20 +11,34 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from cfs.tree.permissions import is_private
-from clusterd.auth import password, tokens, totp, web_users
+from clusterd.auth import totp, web_users
 from clusterd.client import Client, ClientError, NotFound
 from clusterd.config.draft import ConfigDraft
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
-from clusterd.paths import AUTHORITY_KEY, JOINING_FOLDER, LEAVING_FOLDER, RENAMING
+from clusterd.paths import (
+    API_TOKENS,
+    AUTHORITY_KEY,
+    AUTHORIZED_KEYS,
+    JOIN_PASSWORD,
+    JOIN_TOKENS,
+    JOINING_FOLDER,
+    KNOWN_HOSTS,
+    LEASES,
+    LEAVING_FOLDER,
+    LOCKS,
+    RENAMING,
+    STORAGES,
+    WEB_FOLDER,
+    WEB_USERS,
+)
 from quorum.device.credentials import PATH as DEVICE_KEY
 from quorum.device.credentials import DeviceCredentials
 
-_STORAGES, _OWN_KEY = "storage.cfg", "pveproxy-ssl.key"
+_OWN_KEY = "pveproxy-ssl.key"
 _SHOW_CONFIG = "clusterctl fs cat corosync.conf"
 _COVERED = (
-    *(password.PATH, web_users.FOLDER, AUTHORIZED_KEYS, KNOWN_HOSTS, DEVICE_KEY),  # have their own items
-    *(AUTHORITY_KEY, tokens.FOLDER),  # are replaced
-    *(JOINING_FOLDER, LEAVING_FOLDER, RENAMING, "priv/lock", "priv/lease"),  # contain no secret
+    *(JOIN_PASSWORD, WEB_FOLDER, AUTHORIZED_KEYS, KNOWN_HOSTS, DEVICE_KEY),  # have their own items
+    *(AUTHORITY_KEY, JOIN_TOKENS),  # are replaced
+    *(JOINING_FOLDER, LEAVING_FOLDER, RENAMING, LOCKS, LEASES),  # contain no secret
 )
 
 
@@ -55,8 +69,8 @@ def find_exposures(client: Client, node: str) -> list[Exposure]:
 
 def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
     private = _list_files(client, "priv")
-    users, api_tokens = (_names_in(private, folder) for folder in (web_users.USERS, web_users.TOKENS))
-    if password.PATH in private:
+    users, api_tokens = (_names_in(private, folder) for folder in (WEB_USERS, API_TOKENS))
+    if JOIN_PASSWORD in private:
         yield Exposure("password", "the cluster's password", (), "clusterctl password")
     accounts = [web_users.ADMIN, *users]
     factors = tuple(name for name in accounts if totp.read_factor(_read(client, web_users.user_path(name)).encode()))
@@ -92,7 +106,7 @@ def _find_settings(client: Client, node: str) -> Iterator[Exposure]:
     heuristics = [key for section in config.sections("quorum", "device", "heuristics") for key in section.keys]
     commands = tuple(key.name for key in heuristics if key.name.startswith("exec_"))
     access = tuple(f"{key.name} {key.value}" for section in config.sections("uidgid") for key in section.keys)
-    storages = tuple(re.findall(r"^\w+: *(\S+)", _read(client, _STORAGES), re.MULTILINE))
+    storages = tuple(re.findall(r"^\w+: *(\S+)", _read(client, STORAGES), re.MULTILINE))
     guests = tuple(sorted(json.loads(client.special(".vmlist")["text"]).get("ids", {}), key=int))
     status = client.status()
     nodes = tuple(one["name"] for one in status["nodes"] if one["name"] != node and not one["local"])
@@ -100,7 +114,7 @@ def _find_settings(client: Client, node: str) -> Iterator[Exposure]:
         Exposure("nodes", "other nodes", nodes, "clusterctl nodes"),
         Exposure("heuristics", "commands of the heuristics", commands, _SHOW_CONFIG),
         Exposure("uidgid", "local accounts with access", access, _SHOW_CONFIG),
-        Exposure("storages", "storages", storages, f"clusterctl fs cat {_STORAGES}"),
+        Exposure("storages", "storages", storages, f"clusterctl fs cat {STORAGES}"),
         Exposure("guests", "guests", guests, "clusterctl guest list"),
     )
     if status["cluster"].get("terminal"):

@@ -27,7 +27,6 @@ from clusterd.admin.config_edit import (
 from clusterd.admin.importing import progress
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep
-from clusterd.auth import password, rate_limit, tokens, web_users
 from clusterd.client import (
     Client,
     ClientError,
@@ -48,7 +47,7 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal
-from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER, OLD_JOIN_FAILURES, WEB_FOLDER
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
 from clusterd.text import join_first
@@ -171,7 +170,7 @@ def _replace_secrets(client: Client, name: str, report: ReportStep, warn: Report
             warn(f"not all keys that {name} had could be replaced; clusterd will retry: {error.message}")
 
     with step(), contextlib.suppress(NotFound):  # deleting works even in a full tree
-        client.remove(tokens.FOLDER, recursive=True)
+        client.remove(JOIN_TOKENS, recursive=True)
     with step():
         ssh_keys.forget_node(client, name)
         ssh_keys.forget_removed_nodes(client)
@@ -386,8 +385,8 @@ def _forget_secrets(client: Client) -> None:
 
     Its key for the arbiter is deleted too. A new cluster with the same name could otherwise replace that key.
     """
-    secrets = password.PATH, tokens.FOLDER, web_users.FOLDER, DEVICE_CREDENTIALS
-    for path in (*secrets, rate_limit.OLD_FAILURES_PATH, JOINING_FOLDER, LEAVING_FOLDER):
+    secrets = JOIN_PASSWORD, JOIN_TOKENS, WEB_FOLDER, DEVICE_CREDENTIALS
+    for path in (*secrets, OLD_JOIN_FAILURES, JOINING_FOLDER, LEAVING_FOLDER):
         with contextlib.suppress(NotFound):
             client.remove(path, recursive=True)
 

@@ -23,7 +23,8 @@ from clusterd.admin.ssh_keys import NodeKeys, share_keys
 from clusterd.client import Client, Failed
 from clusterd.host import ssh_copies
 from clusterd.host.deadlines import full_name, run_command
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS, home
+from clusterd.host.ssh_copies import home
+from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS
 
 CIPHERS = "aes128-ctr,aes192-ctr,aes256-ctr,aes128-gcm@openssh.com,aes256-gcm@openssh.com,chacha20-poly1305@openssh.com"
 """Most processors encrypt AES faster than ChaCha20, which is SSH's default. That matters for migrations."""

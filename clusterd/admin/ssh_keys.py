@@ -16,8 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from clusterd.client import Client, Conflict, NotFound
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
-from clusterd.paths import RENAMING
+from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS, RENAMING
 
 _TRIES = 5
 """Maximum number of attempts if other nodes change the files at the same time."""

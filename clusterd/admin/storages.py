@@ -14,10 +14,10 @@ from clusterd.admin import create
 from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import extensions
+from clusterd.paths import STORAGES
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths, node_paths
 
-_PATH = "storage.cfg"
 Report = Callable[[str], None]
 
 
@@ -40,13 +40,13 @@ def read_storages(place: NodePaths) -> tuple[str, str]:
         return "", ""
     try:
         with Client(place.socket, name="clusterctl") as client:
-            data = b"".join(file["data"] for file in client.files([_PATH])["files"])
+            data = b"".join(file["data"] for file in client.files([STORAGES])["files"])
     except NoDaemon:
         try:
             tree = old_cluster.read_state(place)
         except (DatabaseDamaged, sqlite3.Error, ValueError) as error:
             raise Failed(f"this node's store cannot be read: {error}") from None
-        data = b"".join(bytes(entry.data) for entry in tree.ls() if entry.path == _PATH) if tree else b""
+        data = b"".join(bytes(entry.data) for entry in tree.ls() if entry.path == STORAGES) if tree else b""
     return data.decode(errors="replace"), config.name_of(config.me)
 
 

@@ -14,7 +14,6 @@ import os
 import re
 from collections.abc import Iterable
 
-PATH = "priv/join-password"
 MIN_PASSWORD, MAX_PASSWORD = 8, 128
 """Minimum and maximum number of characters, as in Proxmox VE."""
 _MIN_DIFFERENT = 5

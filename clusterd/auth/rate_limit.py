@@ -18,8 +18,6 @@ FAILURES = 5
 WINDOW = 60.0
 """Seconds for which a failure counts. This is also the longest wait."""
 MAX_ADDRESSES = 1024
-OLD_FAILURES_PATH = "priv/join-failures"
-"""The file in which older versions count wrong passwords."""
 FREE_FAILURES = 10
 """Number of wrong guesses from which on the guesser has to wait."""
 MAX_WAIT = 3600.0

@@ -18,7 +18,8 @@ import os
 import re
 from typing import Any
 
-FOLDER = "priv/join-token"
+from clusterd.paths import JOIN_TOKENS
+
 SECRET, PRINT = 16, 10
 DEFAULT_TTL, MAX_TTL = 600.0, 7 * 86400.0
 """Seconds for which a token is valid: the default and the maximum."""
@@ -48,12 +49,12 @@ def fingerprint_part(fingerprint: str) -> str:
 
 def token_path(token: str) -> str:
     """Return the path of a token's file. It depends only on the secret, because the certificate may be renewed."""
-    return f"{FOLDER}/{token_digest(token)}"
+    return f"{JOIN_TOKENS}/{token_digest(token)}"
 
 
 def used_path(path: str) -> str:
     """Return the path that a token's file has while its host is joining."""
-    return f"{FOLDER}/{path.rpartition('/')[2]}.used"
+    return f"{JOIN_TOKENS}/{path.rpartition('/')[2]}.used"
 
 
 def token_digest(token: str) -> str:

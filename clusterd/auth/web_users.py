@@ -22,12 +22,9 @@ from typing import Any, NamedTuple
 
 from clusterd.auth import password
 from clusterd.auth.credentials import Role
+from clusterd.paths import API_TOKENS, JOIN_PASSWORD, WEB_USERS
 
 ADMIN = "admin"
-FOLDER = "priv/web"
-USERS, TOKENS = f"{FOLDER}/users", f"{FOLDER}/tokens"
-SALT = f"{FOLDER}/session-salt"
-"""Random bytes on which the signatures of session tickets depend (session_keys.py)."""
 TOKEN_USES = "clusterd/token-uses"
 """The status value in which each node publishes when it has last accepted each API token: name -> Unix time."""
 ROLES: tuple[Role, ...] = ("viewer", "admin")
@@ -43,7 +40,7 @@ def is_name(text: str) -> bool:
 
 def user_path(name: str) -> str:
     """Return the path of the file with a user's password."""
-    return password.PATH if name == ADMIN else f"{USERS}/{name}"
+    return JOIN_PASSWORD if name == ADMIN else f"{WEB_USERS}/{name}"
 
 
 def user_file(secret: str, role: Role) -> bytes:
@@ -87,7 +84,7 @@ class ApiToken(NamedTuple):
 
 
 def token_path(name: str) -> str:
-    return f"{TOKENS}/{name}"
+    return f"{API_TOKENS}/{name}"
 
 
 def decode_token_uses(data: bytes) -> dict[str, float]:

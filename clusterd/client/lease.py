@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.client import protocol
 from clusterd.client.connection import Connection
 from clusterd.client.errors import Failed, NoDaemon, Timeout, from_wire
+from clusterd.paths import LEASES
 
 if TYPE_CHECKING:
     from clusterd.client.sync import Client
@@ -44,7 +45,7 @@ class Grant:
     @property
     def condition(self) -> dict[str, int]:
         """A condition that makes `transaction` raise Conflict if another process has since held the lease."""
-        return {f"priv/lease/{self.name}": self.token}
+        return {f"{LEASES}/{self.name}": self.token}
 
     def on_event(self, event: Mapping[str, Any]) -> str:
         """Return the reason if the event ends the lease, else "". Raises the daemon's error if the lease is refused."""

@@ -10,7 +10,6 @@ import ipaddress
 import re
 from collections.abc import Mapping
 
-PATH = "datacenter.cfg"
 LEAST_ID, MAX_ID = 100, 999_999_999
 """The range of guest numbers that Proxmox VE accepts."""
 _LINE = re.compile(r"([^\s:#][^\s:]*):\s*(.*?)\s*")

@@ -6,9 +6,4 @@ guest. `clusterctl guest start` and `clusterctl guest release` remove it.
 
 from __future__ import annotations
 
-FOLDER = "ha/held"
 TEXT = b"This guest was restored from a backup. It stays off until `clusterctl guest start` or `guest release`.\n"
-
-
-def hold_path(vmid: int) -> str:
-    return f"{FOLDER}/{vmid}"

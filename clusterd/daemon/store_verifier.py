@@ -104,7 +104,7 @@ class StoreVerifier:
                 self._repair(damage)
         finally:
             replica.hold_checkpoints(False)
-        if damage and await wait_until_async(lambda: not replica.repairing and replica.is_readable(), timeout):
+        if bool(damage) and await wait_until_async(lambda: not replica.repairing and replica.is_readable(), timeout):
             if replica.damage_on_disk:
                 self._log.error("store: the repair failed; back up the files before this node restarts")
             else:

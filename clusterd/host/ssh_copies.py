@@ -12,9 +12,9 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
+from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS
 from transport.io.files import write_durably
 
-KNOWN_HOSTS, AUTHORIZED_KEYS = "priv/known_hosts", "priv/authorized_keys"
 SERVER = Path("/etc/ssh")
 HEADER = "# Written by `clusterctl updatecerts --ssh`. A key that leaves /etc/pve/priv is removed here too.\n"
 _KEY = r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60} (?:[A-Za-z0-9+/]{4}){4,1000}(?:[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)?"

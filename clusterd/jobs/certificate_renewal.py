@@ -17,11 +17,11 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import Any
 
-from clusterd.auth import certificates, tokens, web_users
+from clusterd.auth import certificates
 from clusterd.auth.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.host.deadlines import full_name
-from clusterd.paths import AUTHORITY, AUTHORITY_KEY, RENAMING, certificate_path, key_path
+from clusterd.paths import AUTHORITY, AUTHORITY_KEY, JOIN_TOKENS, RENAMING, SESSION_SALT, certificate_path, key_path
 
 _TRIES = 5
 """Maximum number of attempts if other nodes change the certificates at the same time."""
@@ -224,14 +224,14 @@ def transaction_steps(made: RenewalPlan) -> list[dict[str, Any]]:
     if made.authority is not None:
         files |= {AUTHORITY: made.authority.certificate, AUTHORITY_KEY: made.authority.key}
     if made.revoked:  # a removed node could sign session tickets
-        files[web_users.SALT] = os.urandom(32).hex().encode() + b"\n"
+        files[SESSION_SALT] = os.urandom(32).hex().encode() + b"\n"
     for name, pair in made.pairs.items():
         files |= {certificate_path(name): pair.certificate, key_path(name): pair.key}
     directories = sorted({path.rpartition("/")[0] for path in files} - {""})
     making: list[dict[str, Any]] = [{"op": "mkdir", "path": directory, "parents": True} for directory in directories]
     if made.revoked:  # a removed node could use its old tokens to rejoin
-        making += [{"op": "mkdir", "path": tokens.FOLDER, "parents": True}]
-        making += [{"op": "rm", "path": tokens.FOLDER, "recursive": True}]
+        making += [{"op": "mkdir", "path": JOIN_TOKENS, "parents": True}]
+        making += [{"op": "rm", "path": JOIN_TOKENS, "recursive": True}]
     return [*making, *({"op": "put", "path": path, "data": data} for path, data in files.items())]
 
 

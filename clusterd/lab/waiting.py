@@ -90,7 +90,8 @@ def wait_until_stable(lab: Lab, started: list[int], deadline: float, progress: P
             if missing and watch.age(ident, view["ring"]["id"]) >= _UNREACHABLE_AFTER:
                 missing = not _unreachable(lab, ident, together - set(members))
             if view["ring"]["phase"] != "operational" or missing:
-                return f"node {ident} sees {format_ids(members, 'no members')} instead of {format_ids(sorted(together), 'no members')}"
+                seen = format_ids(members, "no members")
+                return f"node {ident} sees {seen} instead of {format_ids(sorted(together))}"
             apart = _ring_difference([views[node] for node in members if node in views])
             if apart:
                 return apart

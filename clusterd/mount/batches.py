@@ -14,9 +14,8 @@ from collections.abc import Callable
 from cfs.limits import KIB
 from clusterd.mount.events import Failure, KernelChange
 from clusterd.mount.handles import Result
+from clusterd.paths import CONFIGURATION
 
-CONFIGURATION = "corosync.conf"
-"""The file whose changes the daemon examines one by one (clusterd/server/handlers/config_file.py)."""
 SMALL_BYTES = 4 * KIB
 """The maximum size of a write that may be combined. A larger one fills a page of the disk anyway."""
 MAX_WRITES = 24

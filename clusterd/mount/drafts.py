@@ -23,13 +23,13 @@ from typing import Protocol
 from cfs.limits import FILES_LEVEL, KIB
 from cfs.tree.leases import is_lease_path
 from cfs.tree.locks import LOCK_DIRECTORY
-from clusterd.mount.batches import CONFIGURATION
 from clusterd.mount.events import Failure, LogLine, Output, Timer
 from clusterd.mount.handles import Handles, Result, Then
 from clusterd.mount.lost_drafts import LostDrafts
 from clusterd.mount.mirror import File, Mirror
 from clusterd.mount.nodes import Nodes
 from clusterd.mount.write_buffers import Part
+from clusterd.paths import CONFIGURATION
 
 SAVE_INTERVAL = 0.1
 """Seconds between two checks. A draft is saved at the second check after its creation."""

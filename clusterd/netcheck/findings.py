@@ -152,7 +152,8 @@ def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Findin
         yield _finding("usable", link, middling, message, "It should work, but writes become slower with each node.")
     late = [row for row in rows if (row["latency_max_s"] or 0.0) > HIGH_MAX_LATENCY and row not in high]
     if late:
-        message = f"has latency spikes: one packet took {format_milliseconds(max(row['latency_max_s'] or 0.0 for row in late))}."
+        slowest = max(row["latency_max_s"] or 0.0 for row in late)
+        message = f"has latency spikes: one packet took {format_milliseconds(slowest)}."
         advice = "Keep storage and migration traffic off this network."
         yield _finding("usable", link, late, message, advice)
 

@@ -20,8 +20,9 @@ from cfs.events import Outcome, TreeChanged, TreeReplaced
 from cfs.replica import Replica
 from cfs.tree.operations import ID_BYTES, Kind, Operation
 from cfs.tree.outcome_errors import outcome_error
+from clusterd.paths import CONFIGURATION
 from clusterd.reconfig.active_config import ActiveConfig
-from clusterd.reconfig.tree_requests import KEPT_FROM, PATH
+from clusterd.reconfig.tree_requests import KEPT_FROM
 from transport.core import Log
 from transport.errors import ClusterError
 from transport.ids import NodeId
@@ -51,7 +52,9 @@ class TreeCopy:
     def on_store_event(self, event: StoreEvent) -> bool:
         """Handle a store event. Return True if it is the outcome of this object's own operation."""
         if isinstance(event, TreeChanged):
-            self.due |= bool(self._refusal) or any(PATH in (change.path, change.to) for change in event.changes)
+            self.due |= bool(self._refusal) or any(
+                CONFIGURATION in (change.path, change.to) for change in event.changes
+            )
         elif isinstance(event, TreeReplaced):
             self.due = True
         elif isinstance(event, Outcome):
@@ -76,7 +79,7 @@ class TreeCopy:
             return False
         if min(self._running & set(replica.primary_members), default=0) != self._me:
             return False
-        entry = state.get(PATH)
+        entry = state.get(CONFIGURATION)
         if entry is not None and entry.data == config.text:
             self._refusal = ""
             return False
@@ -85,14 +88,14 @@ class TreeCopy:
         operation = Operation(
             hashlib.sha256(seen).digest()[:ID_BYTES],
             Kind.PUT,
-            PATH,
+            CONFIGURATION,
             config.text,
             condition=entry.revision if entry is not None else 0,
             writer=self._me,
             time=self._active_config.date() * 1_000_000_000,
         )
         try:
-            refused = outcome_error(operation, state.dry_run(operation, PATH)[0])
+            refused = outcome_error(operation, state.dry_run(operation, CONFIGURATION)[0])
             if refused is not None:
                 raise refused
             self._writing = operation.id
@@ -103,11 +106,11 @@ class TreeCopy:
             return False
         self._refusal = ""
         last = f"; last written by {config.name_of(entry.writer)}" if entry is not None else ""
-        self._log.debug(f"config: updating {PATH} in the tree to version {config.config_version}{last}")
+        self._log.debug(f"config: updating {CONFIGURATION} in the tree to version {config.config_version}{last}")
         return True
 
     def _log_refusal(self, refusal: str) -> None:
         """Log why the copy is outdated, once for each reason."""
         if refusal != self._refusal:
-            self._log.warning(f"config: cannot update {PATH} in the tree: {refusal}")
+            self._log.warning(f"config: cannot update {CONFIGURATION} in the tree: {refusal}")
         self._refusal = refusal

@@ -14,16 +14,16 @@ from cfs.tree.operations import Flag, Kind, Operation
 from cfs.tree.outcome_errors import outcome_error
 from cfs.tree.state import TreeState
 from clusterd.control.errors import ConfigRefused
+from clusterd.paths import CONFIGURATION
 from clusterd.records.prepared import MAX_TEXT
 
-PATH = "corosync.conf"
 KEPT_FROM = 2
 """The lowest store level (cfs/limits.py) at which the file is kept identical to the active configuration
 (tree_copy.py)."""
 
 _KEPT = (
-    f"{PATH} cannot be removed or replaced by a directory: it is the active configuration. To change it, write to it "
-    "or rename a new file over it; to keep a copy, copy it to another name"
+    f"{CONFIGURATION} cannot be removed or replaced by a directory: it is the active configuration. To change it, "
+    "write to it or rename a new file over it; to keep a copy, copy it to another name"
 )
 
 
@@ -47,7 +47,7 @@ def may_change_config(operation: Operation) -> bool:
 
 
 def _is_at(path: str) -> bool:
-    return path == PATH or path.startswith(f"{PATH}/")
+    return path == CONFIGURATION or path.startswith(f"{CONFIGURATION}/")
 
 
 def find_request(state: TreeState, operation: Operation, in_force: bytes | None) -> ConfigRequest | None:
@@ -59,13 +59,13 @@ def find_request(state: TreeState, operation: Operation, in_force: bytes | None)
     file, and ConfigRefused if the text is too long. Raises Conflict if the operation is based on a file that does not
     contain the active text yet, because it would undo the latest change.
     """
-    before = state.get(PATH)
-    result, after = state.dry_run(operation, PATH)
+    before = state.get(CONFIGURATION)
+    result, after = state.dry_run(operation, CONFIGURATION)
     refused = outcome_error(operation, result)
     if refused is not None:
         # This may be a retry of a request whose text is already active. The file may have been updated since then
         # (tree_copy.py), so the original conditions no longer hold.
-        after = state.dry_run(_unconditional(operation), PATH)[1]
+        after = state.dry_run(_unconditional(operation), CONFIGURATION)[1]
         if after is None or after.data != in_force:
             raise refused
     if before is not None and before.is_directory:
@@ -78,10 +78,10 @@ def find_request(state: TreeState, operation: Operation, in_force: bytes | None)
         raise Denied(_KEPT)
     behind = before is not None and in_force not in (None, before.data) and state.limits.level >= KEPT_FROM
     if before is not None and behind and after.data != in_force and _depends_on_content(operation):
-        raise Conflict(f"{PATH}: the configuration has just changed; read it again", before.revision)
+        raise Conflict(f"{CONFIGURATION}: the configuration has just changed; read it again", before.revision)
     text = bytes(after.data)
     if len(text) > MAX_TEXT:
-        problem = f"{PATH}: configuration too large: {len(text)} bytes (maximum {MAX_TEXT})"
+        problem = f"{CONFIGURATION}: configuration too large: {len(text)} bytes (maximum {MAX_TEXT})"
         raise ConfigRefused(problem, (problem,))
     return ConfigRequest(text, _operation_after(state, operation, text))
 
@@ -90,26 +90,26 @@ def _removes_file(operation: Operation) -> bool:
     """Return True if any part of the operation removes or moves the file."""
     if operation.kind is Kind.TRANSACTION:
         return any(_removes_file(part) for part in operation.parts)
-    moved = operation.kind is Kind.RENAME and operation.to != PATH
-    return operation.path == PATH and (moved or operation.kind is Kind.DELETE)
+    moved = operation.kind is Kind.RENAME and operation.to != CONFIGURATION
+    return operation.path == CONFIGURATION and (moved or operation.kind is Kind.DELETE)
 
 
 def _unconditional(operation: Operation) -> Operation:
     """Return the operation without conditions on the file's previous state."""
     if operation.kind is Kind.TRANSACTION:
-        conditions = tuple((path, revision) for path, revision in operation.conditions if path != PATH)
+        conditions = tuple((path, revision) for path, revision in operation.conditions if path != CONFIGURATION)
         return replace(operation, conditions=conditions, parts=tuple(map(_unconditional, operation.parts)))
-    if operation.kind is Kind.RENAME and operation.to == PATH:
+    if operation.kind is Kind.RENAME and operation.to == CONFIGURATION:
         return replace(operation, flags=operation.flags & ~Flag.NO_REPLACE)
-    return replace(operation, condition=None) if operation.path == PATH else operation
+    return replace(operation, condition=None) if operation.path == CONFIGURATION else operation
 
 
 def _depends_on_content(operation: Operation) -> bool:
     """Return True if the operation depends on the file's previous content: it requires a specific revision or changes
     only part of the file."""
     if operation.kind is Kind.TRANSACTION:
-        return PATH in dict(operation.conditions) or any(_depends_on_content(part) for part in operation.parts)
-    return operation.path == PATH and (operation.condition is not None or operation.kind is Kind.WRITE)
+        return CONFIGURATION in dict(operation.conditions) or any(_depends_on_content(part) for part in operation.parts)
+    return operation.path == CONFIGURATION and (operation.condition is not None or operation.kind is Kind.WRITE)
 
 
 def _operation_after(state: TreeState, operation: Operation, text: bytes) -> Operation:
@@ -121,7 +121,7 @@ def _operation_after(state: TreeState, operation: Operation, text: bytes) -> Ope
     if operation.kind is not Kind.TRANSACTION:
         return _part(operation, text, _revision(state, operation.path))
     moved = {part.path for part in operation.parts if part.kind is Kind.RENAME and not _is_at(part.path)}
-    conditions = {path: revision for path, revision in operation.conditions if path != PATH}
+    conditions = {path: revision for path, revision in operation.conditions if path != CONFIGURATION}
     conditions |= {path: _revision(state, path) for path in moved}
     parts = tuple(_part(part, text, part.condition) for part in operation.parts)
     return replace(operation, conditions=tuple(conditions.items()), parts=parts)
@@ -132,9 +132,9 @@ def _part(part: Operation, text: bytes, revision: int | None) -> Operation:
 
     revision: the required revision of a renamed file.
     """
-    if part.kind in (Kind.PUT, Kind.WRITE) and part.path == PATH:
+    if part.kind in (Kind.PUT, Kind.WRITE) and part.path == CONFIGURATION:
         return replace(part, kind=Kind.PUT, data=text, offset=0, flags=Flag.NONE, condition=None)
-    if part.kind is Kind.RENAME and part.to == PATH:
+    if part.kind is Kind.RENAME and part.to == CONFIGURATION:
         return replace(part, flags=part.flags & ~Flag.NO_REPLACE, condition=revision)
     return part
 

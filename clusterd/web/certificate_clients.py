@@ -6,10 +6,10 @@ import time
 from contextlib import suppress
 
 from clusterd.admin.authority_clients import describe_affected, last_uses
-from clusterd.auth.web_users import TOKEN_USES, TOKENS
+from clusterd.auth.web_users import TOKEN_USES
 from clusterd.client import AsyncClient, Denied, NotFound
 from clusterd.control.responses.status import Status
-from clusterd.paths import own_certificate_path
+from clusterd.paths import API_TOKENS, own_certificate_path
 
 
 async def read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, float]:
@@ -35,7 +35,7 @@ async def find_affected(cluster: AsyncClient, status: Status, removed: str) -> l
     """Return the sentences about certificates that `clusterctl delnode` prints before it removes this node."""
     uses = await read_token_uses(cluster, status)
     with suppress(Denied, NotFound):
-        tokens = {entry["path"].rpartition("/")[2] for entry in (await cluster.ls(TOKENS))["entries"]}
+        tokens = {entry["path"].rpartition("/")[2] for entry in (await cluster.ls(API_TOKENS))["entries"]}
         uses = {name: then for name, then in uses.items() if name in tokens}
     nodes = [node["name"] for node in status["nodes"]]
     return describe_affected(removed, nodes, await find_own(cluster, status), uses, time.time())

@@ -14,11 +14,12 @@ from typing import Any, NamedTuple
 from clusterd.cli.context import CommandContext
 from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
+from clusterd.paths import STORAGES
 from clusterd.text import format_size
 from guests.cli.session import Session, command
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management
-from guests.config import counter, storage
+from guests.config import counter
 from guests.config.guest_file import guest_path
 from guests.config.storage import Storages, Volume
 from guests.qemu.folders import is_private, name_of
@@ -141,7 +142,7 @@ def _write_image(places: Places, source: _Source, volume: Volume, size: int) -> 
 async def _import(session: Session, source: _Source, vmid: int, node: str, storage_name: str, size: int) -> None:
     """Write an image with this user's own permissions, so that nobody can make the service read a file."""
     try:
-        storages = Storages((await tree.read_file(session.cluster, storage.PATH)).text, node)
+        storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, node)
         volume = storages.new_volume(storage_name, vmid, 0)
         try:
             _write_image(_find_places(session.context), source, volume, size)

@@ -12,11 +12,12 @@ from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox
+from clusterd.paths import STORAGES
 from clusterd.text import join_first, label_list
 from guests.cli.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine
-from guests.config.storage import PATH, Storages, Volume
+from guests.config.storage import Storages, Volume
 from guests.qemu.places import Places, read_record
 from guests.qemu.volumes import Volumes
 
@@ -103,7 +104,7 @@ def _read_owners(facts: NodeFacts) -> dict[int, str]:
 
 def _read_storages(facts: NodeFacts) -> Storages:
     assert facts.status is not None
-    return Storages(_read(facts, PATH), facts.status["node"]["name"])
+    return Storages(_read(facts, STORAGES), facts.status["node"]["name"])
 
 
 def _read(facts: NodeFacts, path: str) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import print_error
 from clusterd.client import ClientError, Failed, UsageError
-from clusterd.config import datacenter
+from clusterd.paths import DATACENTER
 from clusterd.text import format_age
 from guests.cli.session import Session, command
 from guests.cluster import tree
@@ -73,7 +73,7 @@ async def drain(session: Session) -> int:
     free = {name: report.memory for name, report in overview.reports.items() if name != source}
     if context["to"]:
         free = {(await tree.require_node(cluster, context["to"]))["name"]: 0}
-    workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, datacenter.PATH)).text))
+    workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, DATACENTER)).text))
 
     async def move(row: GuestRow) -> dict[str, Any]:
         async with workers:

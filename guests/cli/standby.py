@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from clusterd.client import ClientError, Conflict, UsageError
+from clusterd.paths import REPLICATION_JOBS
 from clusterd.text import format_age
 from guests.cli.session import Session, command
 from guests.cluster import tree
@@ -52,8 +53,8 @@ async def _remove_job(session: Session, vmid: int, node: str) -> int:
     await session.exchange()
     while True:
         await tree.catch_up(cluster)
-        file, change = await tree.read_file(cluster, jobs.PATH), Change()
-        change.write(jobs.PATH, file, jobs.remove_jobs(file.text, vmid, node))
+        file, change = await tree.read_file(cluster, REPLICATION_JOBS), Change()
+        change.write(REPLICATION_JOBS, file, jobs.remove_jobs(file.text, vmid, node))
         with suppress(Conflict):
             await change.commit(cluster)
             break
@@ -64,7 +65,7 @@ async def _remove_job(session: Session, vmid: int, node: str) -> int:
         had_copy = (await session.ask(node, "remove-copy", vmid=vmid))["changed"]
     except ClientError as error:
         session.steps.warn(f"a copy on {node} would remain: {error.message}")
-    is_copied = any(job.vmid == vmid for job in jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text))
+    is_copied = any(job.vmid == vmid for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text))
     if change.parts and not is_copied and vmid in await tree.read_protections(cluster):
         session.steps.warn(
             f"guest {vmid} is still protected, but no node can restart it: run `clusterctl guest unprotect`"

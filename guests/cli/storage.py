@@ -14,7 +14,8 @@ from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused, Denied, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.deadlines import call_within
-from guests.config.storage import PATH, Storage, Storages
+from clusterd.paths import STORAGES
+from guests.config.storage import Storage, Storages
 from guests.qemu import allowed, places
 
 Report = Callable[[str], None]
@@ -23,7 +24,7 @@ _TIMEOUT = 5.0  # seconds for looking at a directory, whose server may be down
 
 def list_storages(context: CommandContext) -> int:
     with context.client() as client:
-        text = b"".join(file["data"] for file in client.files([PATH])["files"]).decode(errors="replace")
+        text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
         storages = Storages(text, client.status()["node"]["name"]).usable()
     listed = allowed.read_allowed(places.ALLOWED) if _is_host(context) else None
     rows: list[dict[str, Any]] = []

@@ -13,7 +13,7 @@ import time
 from contextlib import suppress
 
 from clusterd.client import AsyncClient, Conflict, LimitExceeded
-from clusterd.config import datacenter
+from clusterd.paths import DATACENTER
 from guests.cluster.tree import Change, catch_up, read_files
 from guests.config.options import read_number_range
 
@@ -34,15 +34,15 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
     """
     while True:
         await catch_up(cluster)
-        files, now = await read_files(cluster, [PATH, datacenter.PATH]), time.time()
+        files, now = await read_files(cluster, [PATH, DATACENTER]), time.time()
         used = await used_numbers(cluster)
         lines = re.findall(r"^(\d{1,10}) (\d{1,12})$", files[PATH].text, re.M | re.ASCII)
         reserved = {int(vmid): int(until) for vmid, until in lines if int(until) > now and int(vmid) not in used}
-        numbers = read_number_range(files[datacenter.PATH].text)
+        numbers = read_number_range(files[DATACENTER].text)
         vmid = next((one for one in numbers if one not in used and one not in reserved), None)
         if vmid is None:
             text = f"all guest numbers from {numbers.start} to {numbers.stop - 1} are used or reserved"
-            raise LimitExceeded(text, f"change next-id in {datacenter.PATH}, or choose a number yourself")
+            raise LimitExceeded(text, f"change next-id in {DATACENTER}, or choose a number yourself")
         if not reserve:
             return vmid
         reserved[vmid] = int(now) + RESERVATION

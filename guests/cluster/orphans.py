@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from clusterd.client import AsyncClient, ConfigRefused
+from clusterd.paths import REPLICATION_JOBS, STORAGES
 from guests.cluster import tree
 from guests.cluster.overview import read_reports
 from guests.cluster.reports import Report
-from guests.config import jobs, storage
+from guests.config import jobs
 from guests.config.machine import parse_machine
 from guests.config.storage import Storages
 
-SHARED_FILES = storage.PATH, jobs.PATH
+SHARED_FILES = STORAGES, REPLICATION_JOBS
 
 
 def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> list[str]:
@@ -22,11 +23,11 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
     files:   the texts of those SHARED_FILES that exist.
     reports: those of the nodes whose services are running.
     """
-    targets = {job.target for job in jobs.read_jobs(files.get(jobs.PATH, "")) if job.vmid == vmid}
+    targets = {job.target for job in jobs.read_jobs(files.get(REPLICATION_JOBS, "")) if job.vmid == vmid}
     found = []
     for name, report in sorted(reports.items(), key=lambda one: (-one[1].copies.get(vmid, 0), one[0])):
         try:
-            storages, disks = Storages(files.get(storage.PATH, ""), name), parse_machine(vmid, text).disks
+            storages, disks = Storages(files.get(STORAGES, ""), name), parse_machine(vmid, text).disks
             local, needed = storages.local_volumes(disks), storages.volumes(disks).values()
         except ConfigRefused:
             continue

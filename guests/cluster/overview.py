@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
 from clusterd.client import AsyncClient, Conflict
 from clusterd.host import proxmox
+from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import reports, tree
 from guests.cluster.reports import GuestState, Report
 from guests.config import jobs
@@ -73,7 +74,7 @@ async def read_overview(cluster: AsyncClient) -> Overview:
     online = {node["name"] for node in nodes if node["online"]}
     protections = await tree.read_protections(cluster)
     copies: dict[int, list[CopyRow]] = {}
-    for job in jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text):
+    for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text):
         made = reported[job.target].copies.get(job.vmid) if job.target in reported else None
         copies.setdefault(job.vmid, []).append(
             {"job": job.name, "node": job.target, "every_s": job.every, "time": made}

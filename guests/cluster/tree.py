@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterd.client import AsyncClient, ClientError, Conflict, NotFound
-from clusterd.config import held_guests
+from clusterd.paths import HELD_GUESTS, PROTECTED_GUESTS, REPLICATION_JOBS, STORAGES, hold_path
 from guests.cluster.majority import require_majority
-from guests.config import jobs, storage
+from guests.config import jobs
 from guests.config.guest_file import guest_path, parse_owners, read_keys
-from guests.config.protection import FOLDER, Protection, parse_protection, protection_path
+from guests.config.protection import Protection, parse_protection, protection_path
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
@@ -106,7 +106,7 @@ async def read_file(cluster: AsyncClient, path: str) -> File:
 
 async def catch_up(cluster: AsyncClient) -> None:
     """Wait until this node has every change that any node has acknowledged. Raises NoQuorum and Timeout."""
-    await cluster.files([storage.PATH], linearizable=True)
+    await cluster.files([STORAGES], linearizable=True)
 
 
 async def read_guests(cluster: AsyncClient, owners: dict[int, str]) -> list[Guest]:
@@ -147,7 +147,7 @@ async def require_node(cluster: AsyncClient, name: str | None = None) -> Node:
 async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
     """Return the marks of all protected guests."""
     try:
-        paths = [entry["path"] for entry in (await cluster.ls(FOLDER))["entries"] if entry["type"] == "file"]
+        paths = [entry["path"] for entry in (await cluster.ls(PROTECTED_GUESTS))["entries"] if entry["type"] == "file"]
     except NotFound:
         return {}
     found = {}
@@ -161,7 +161,7 @@ async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
 async def read_held(cluster: AsyncClient) -> set[int]:
     """Return the guests that are held after a restore."""
     try:
-        names = [entry["path"].rpartition("/")[2] for entry in (await cluster.ls(held_guests.FOLDER))["entries"]]
+        names = [entry["path"].rpartition("/")[2] for entry in (await cluster.ls(HELD_GUESTS))["entries"]]
     except NotFound:
         return set()
     return {int(name) for name in names if name.isascii() and name.isdigit()}
@@ -169,14 +169,14 @@ async def read_held(cluster: AsyncClient) -> set[int]:
 
 async def require_released(cluster: AsyncClient, vmid: int) -> None:
     """Raise Conflict if a guest is held after a restore."""
-    if (await read_file(cluster, held_guests.hold_path(vmid))).revision:
+    if (await read_file(cluster, hold_path(vmid))).revision:
         text = f"guest {vmid} was restored from a backup, and the original cluster may still use its disks"
         raise Conflict(text, "if that cluster is off, run `clusterctl guest release` first")
 
 
 async def release(cluster: AsyncClient, vmid: int) -> None:
     """End the hold of a restored guest, if it has one."""
-    change, path = Change(), held_guests.hold_path(vmid)
+    change, path = Change(), hold_path(vmid)
     if (file := await read_file(cluster, path)).revision:
         change.write(path, file._replace(text=file.text or "\n"), "")
         await change.commit(cluster)
@@ -193,8 +193,12 @@ async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
     change = Change(conditions={guest.path: guest.revision})
     change.parts.append({"op": "mkdir", "path": path.rpartition("/")[0], "parents": True})
     change.parts.append({"op": "mv", "path": guest.path, "to": path})
-    files = await read_files(cluster, [jobs.PATH, mark])
-    change.write(jobs.PATH, files[jobs.PATH], jobs.turn_jobs(files[jobs.PATH].text, guest.vmid, guest.node, to["name"]))
+    files = await read_files(cluster, [REPLICATION_JOBS, mark])
+    change.write(
+        REPLICATION_JOBS,
+        files[REPLICATION_JOBS],
+        jobs.turn_jobs(files[REPLICATION_JOBS].text, guest.vmid, guest.node, to["name"]),
+    )
     if (protection := parse_protection(files[mark].text)) and protection.node:
         change.write(mark, files[mark], protection._replace(node=to["id"]).text)
     return change

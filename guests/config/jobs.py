@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from guests.config.syntax import Section, format_sections, parse_sections
 
-PATH = "replication.cfg"
 DEFAULT_SCHEDULE = "*/15"
 _UNITS = {"s": (1, "*:*:*/{}", 59), "m": (60, "*/{}", 59), "h": (3600, "*/{}:00", 23)}
 """Unit -> seconds, the schedule for a number of them, and the highest number."""

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple, TypeVar
 
 from clusterd.client import ConfigRefused, Failed
-from clusterd.config.datacenter import LEAST_ID, MAX_ID, PATH, read_properties
+from clusterd.config.datacenter import LEAST_ID, MAX_ID, read_properties
+from clusterd.paths import DATACENTER
 from guests.config.guest_file import read_keys
 from guests.config.syntax import parse_number, require_match
 
@@ -83,4 +84,4 @@ def _convert(option: str, convert: Callable[[], Value]) -> Value:
     try:
         return convert()
     except ValueError as error:
-        raise ConfigRefused(f"{PATH}: {option}: {error}", f"run `clusterctl fs edit {PATH}`") from None
+        raise ConfigRefused(f"{DATACENTER}: {option}: {error}", f"run `clusterctl fs edit {DATACENTER}`") from None

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from clusterd.paths import PROTECTED_GUESTS
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
-FOLDER = "ha/guests"
 DEFAULT_PATIENCE, MAX_PATIENCE = 10, 3600
 
 
@@ -31,7 +31,7 @@ class Protection(NamedTuple):
 
 
 def protection_path(vmid: int) -> str:
-    return f"{FOLDER}/{vmid}"
+    return f"{PROTECTED_GUESTS}/{vmid}"
 
 
 def parse_protection(text: str) -> Protection | None:

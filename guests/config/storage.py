@@ -8,10 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from clusterd.client import ConfigRefused
+from clusterd.paths import STORAGES
 from guests.config.devices import Disk
 from guests.config.syntax import Section, parse_flag, parse_sections, require_match
 
-PATH = "storage.cfg"
 LOCAL_DIRECTORY = "/var/lib/vz"
 _LOCAL = Section("dir", "local", {"path": LOCAL_DIRECTORY})  # exists even if the file does not list it
 _MOUNTED = ("nfs", "cifs", "cephfs")
@@ -88,7 +88,7 @@ class Storages:
                 raise ValueError(f"its list of nodes does not include {self._node}")
             return _parse_storage(section)
         except ValueError as error:
-            raise ConfigRefused(f"{PATH}: {name[:80]}: {error}") from None
+            raise ConfigRefused(f"{STORAGES}: {name[:80]}: {error}") from None
 
     def volume(self, text: str) -> Volume:
         """Return the volume `STORAGE:NAME`. Raises ConfigRefused."""

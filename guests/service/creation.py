@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 
 from clusterd.client import ClientError, Conflict, UsageError
-from clusterd.config import datacenter
+from clusterd.paths import DATACENTER, REPLICATION_JOBS
 from guests.cluster import numbers, tree
 from guests.cluster.tree import Change, File
 from guests.config import jobs
@@ -66,7 +66,7 @@ async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -
     vmid, cluster, storages = activity.vmid, host.cluster, await host.read_storages()
     me = (await tree.require_node(cluster))["name"]
     volumes = {storages.new_volume(name, vmid, place): size for place, (name, size) in enumerate(order.disks)}
-    text = _describe(order, volumes, read_mac_prefix((await tree.read_file(cluster, datacenter.PATH)).text))
+    text = _describe(order, volumes, read_mac_prefix((await tree.read_file(cluster, DATACENTER)).text))
     storages.volumes(parse_machine(vmid, text).disks)
     path = guest_path(me, vmid)
     while True:
@@ -155,10 +155,10 @@ async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answe
         if guest.revision != revision:
             raise Conflict(f"guest {vmid} has changed meanwhile", "run the command again")
         volumes = _own_volumes(guest, await host.read_storages())
-        files = await tree.read_files(host.cluster, [jobs.PATH, protection_path(vmid)])
+        files = await tree.read_files(host.cluster, [REPLICATION_JOBS, protection_path(vmid)])
         change = Change()
         change.write(guest.path, File(guest.text or "\n", revision), "")
-        change.write(jobs.PATH, files[jobs.PATH], jobs.remove_jobs(files[jobs.PATH].text, vmid))
+        change.write(REPLICATION_JOBS, files[REPLICATION_JOBS], jobs.remove_jobs(files[REPLICATION_JOBS].text, vmid))
         change.write(protection_path(vmid), files[protection_path(vmid)], "")
         for volume in volumes:
             await asyncio.to_thread(host.volumes.check_storage, volume.storage)
@@ -169,7 +169,7 @@ async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answe
         await host.announce(activity, f"was destroyed on {guest.node}")
         for path in (host.places.log(vmid), host.places.console(vmid), host.places.record(vmid, "unchanged")):
             await asyncio.to_thread(remove_record, path)
-        return {"copies": [job.target for job in jobs.read_jobs(files[jobs.PATH].text) if job.vmid == vmid]}
+        return {"copies": [job.target for job in jobs.read_jobs(files[REPLICATION_JOBS].text) if job.vmid == vmid]}
 
 
 def _own_volumes(guest: tree.Guest, storages: Storages) -> list[Volume]:

@@ -19,7 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, UsageError
-from clusterd.config import datacenter
+from clusterd.paths import DATACENTER, REPLICATION_JOBS
 from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.calls import Call, ContactLost
@@ -113,10 +113,10 @@ async def _plan(host: Host, vmid: int, node: str, wishes: Wishes) -> _Plan:
         raise UsageError(f"guest {vmid} is running", "add --online, or shut it down first")
     if instance is not None and (instance.process.is_paused() or await instance.read_status() != "running"):
         raise Conflict(f"guest {vmid} is paused", "start or stop it first")
-    storages, files = await host.read_storages(), await tree.read_files(host.cluster, [datacenter.PATH, jobs.PATH])
+    storages, files = await host.read_storages(), await tree.read_files(host.cluster, [DATACENTER, REPLICATION_JOBS])
     machine, local = await read_local_disks(host, guest, storages)
     await _check_nothing_stays(host, guest, storages, local)
-    route = read_route(files[datacenter.PATH].text)
+    route = read_route(files[DATACENTER].text)
     try:
         route = Route(
             route.network if wishes.network is None else parse_network(wishes.network),
@@ -125,7 +125,9 @@ async def _plan(host: Host, vmid: int, node: str, wishes: Wishes) -> _Plan:
         )
     except ValueError as error:
         raise UsageError(f"invalid network: {error}") from None
-    turns = local and any((job.vmid, job.target) == (vmid, node) for job in jobs.read_jobs(files[jobs.PATH].text))
+    turns = local and any(
+        (job.vmid, job.target) == (vmid, node) for job in jobs.read_jobs(files[REPLICATION_JOBS].text)
+    )
     address = await channels.own_address(host, me, route.network)
     guest = guest._replace(text=instance.text) if instance else guest
     identities = {key: await asyncio.to_thread(host.volumes.identify, volume) for key, volume in local.items()}

@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import AsyncClient, ClientError, Conflict, Failed
+from clusterd.paths import STORAGES
 from guests.cluster import reports, tree
 from guests.cluster.calls import Call, Exchange
 from guests.cluster.reports import GuestState, Report, Trouble
 from guests.cluster.tree import Guest
-from guests.config import storage
 from guests.config.storage import Storages
 from guests.fencing.timing import Absences
 from guests.qemu.instance import Instance
@@ -141,7 +141,7 @@ class Host:
         return guest
 
     async def read_storages(self) -> Storages:
-        text = (await tree.read_file(self.cluster, storage.PATH)).text
+        text = (await tree.read_file(self.cluster, STORAGES)).text
         return Storages(text, (await tree.require_node(self.cluster))["name"])
 
     def note(self, vmid: int, text: str) -> None:

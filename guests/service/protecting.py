@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from clusterd.client import ClientError, Conflict, OutcomeUnknown
+from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
 from guests.config import jobs
@@ -43,7 +44,7 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     volumes = (await host.read_storages()).volumes(machine.disks)
     disks = [(disk, volumes[disk.key]) for disk in machine.disks if disk.volume and not disk.cdrom]
     local = [disk.key for disk, volume in disks if not volume.storage.shared]
-    listed = jobs.read_jobs((await tree.read_file(host.cluster, jobs.PATH)).text)
+    listed = jobs.read_jobs((await tree.read_file(host.cluster, REPLICATION_JOBS)).text)
     holders = {job.target for job in listed if job.vmid == guest.vmid}
     obstacles = find_quorum_obstacles(status)
     obstacles += find_cached_disks(machine, volumes)

@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 
 from clusterd.client import ClientError, ConfigRefused
+from clusterd.paths import REPLICATION_JOBS
 from clusterd.text import label_list
 from guests.cluster import tree
 from guests.cluster.overview import find_other_manager
@@ -61,7 +62,9 @@ async def _find_needs(host: Host, storages: Storages) -> dict[str, list[int]]:
     """Return the guests by storage: this node's own, and the protected ones that it may have to take."""
     cluster = host.cluster
     me, protected = (await tree.require_node(cluster))["name"], await tree.read_protections(cluster)
-    copied = {job.vmid for job in jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text) if job.target == me}
+    copied = {
+        job.vmid for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text) if job.target == me
+    }
     owners = {vmid: node for vmid, node in (await tree.read_owners(cluster)).items() if node == me or vmid in protected}
     needs: dict[str, list[int]] = {}
     for guest in await tree.read_guests(cluster, owners):

@@ -15,7 +15,7 @@ from dataclasses import asdict
 from functools import partial
 
 from clusterd.client import Conflict, Failed, LimitExceeded, NotFound
-from clusterd.config import datacenter
+from clusterd.paths import DATACENTER, REPLICATION_JOBS
 from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.tree import Change
@@ -42,15 +42,15 @@ _SPARE = 64 << 20  # bytes that must stay free beside the temporary images
 async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: str | None) -> Answer:
     """Copy a guest's local disks now, and from then on by a schedule. schedule: None to keep the job's."""
     async with host.occupy(vmid, f"its disks are being copied to {node}", caller, peer=node) as activity:
-        guest, file = await host.require_own(vmid), await tree.read_file(host.cluster, jobs.PATH)
+        guest, file = await host.require_own(vmid), await tree.read_file(host.cluster, REPLICATION_JOBS)
         known = [job.schedule for job in jobs.read_jobs(file.text) if (job.vmid, job.target) == (vmid, node)]
         schedule = schedule or next(iter(known), jobs.DEFAULT_SCHEDULE)
         if (every := jobs.interval_of(schedule)) is None:
             raise Conflict(f"the schedule {schedule[:40]!r} is not supported", "add --every, such as --every 15m")
         size = await copy_disks(host, activity, node)
         while True:
-            file, change = await tree.read_file(host.cluster, jobs.PATH), Change()
-            change.write(jobs.PATH, file, jobs.set_job(file.text, vmid, guest.node, node, schedule))
+            file, change = await tree.read_file(host.cluster, REPLICATION_JOBS), Change()
+            change.write(REPLICATION_JOBS, file, jobs.set_job(file.text, vmid, guest.node, node, schedule))
             with suppress(Conflict):
                 await change.commit(host.cluster)
                 break
@@ -72,7 +72,7 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
         raise Conflict(f"guest {vmid} is on {node} itself", "choose another node")
     if not local:
         raise Conflict(f"guest {vmid} has no local disks", "other nodes can use its shared storage")
-    route = read_route((await tree.read_file(cluster, datacenter.PATH)).text, "replication")
+    route = read_route((await tree.read_file(cluster, DATACENTER)).text, "replication")
     address = await channels.own_address(host, me, route.network)
     async with open_disks(host, machine, local) as instance:
         is_stopped = instance is not host.running(vmid)

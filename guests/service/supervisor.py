@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
-from clusterd.config import held_guests
+from clusterd.paths import HELD_GUESTS, PROTECTED_GUESTS, REPLICATION_JOBS
 from clusterd.text import join_first
 from guests.cluster import reports, tree
 from guests.cluster.majority import configured_votes, has_majority
@@ -23,7 +23,7 @@ from guests.cluster.overview import find_other_manager, read_reports
 from guests.cluster.reports import Report, Trouble
 from guests.config import jobs
 from guests.config.jobs import Job
-from guests.config.protection import FOLDER, Protection
+from guests.config.protection import Protection
 from guests.fencing.guard import boot_time
 from guests.fencing.timing import MARGIN
 from guests.qemu.output import trim_file
@@ -90,7 +90,7 @@ class Supervisor:
         async with asyncio.TaskGroup() as group:
             group.create_task(_forever(self._follow_verdicts))
             group.create_task(refusals.follow(host))
-            for path in ("nodes", FOLDER, held_guests.FOLDER, jobs.PATH):
+            for path in ("nodes", PROTECTED_GUESTS, HELD_GUESTS, REPLICATION_JOBS):
                 group.create_task(_forever(partial(self._follow_files, path)))
             while True:
                 host.changed.clear()
@@ -129,7 +129,7 @@ class Supervisor:
         if await self._stands_back():
             return
         await host.publish()
-        listed = jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text)
+        listed = jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
         owners, protections = await tree.read_owners(cluster), await tree.read_protections(cluster)
         held = await tree.read_held(cluster)
         protections = {vmid: protection for vmid, protection in protections.items() if vmid not in held}

@@ -7,6 +7,7 @@ import math
 from typing import NamedTuple
 
 from clusterd.client import Conflict, Failed
+from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import tree
 from guests.cluster.majority import configured_votes, has_majority
 from guests.cluster.tree import Guest
@@ -103,7 +104,7 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
     storages, machine = await host.read_storages(), parse_machine(vmid, guest.text)
     await asyncio.to_thread(check_machine, host, machine, storages)
     local, copy = storages.local_volumes(machine.disks), host.copies.get(vmid)
-    listed = jobs.read_jobs((await tree.read_file(cluster, jobs.PATH)).text)
+    listed = jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
     if not any((job.vmid, job.target) == (vmid, me) for job in listed) or not local:
         copy = None
     for key, volume in local.items():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterd.config import held_guests
+from clusterd.paths import HELD_GUESTS, hold_path
 from tests.guests.site import NODES, Site, needs_qemu
 from tests.harness.waiting import wait_until
 
@@ -75,12 +76,12 @@ def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Sit
 def test_release_starts_the_held_guests_that_would_start_after_a_boot(site: Site) -> None:
     wanted, other = site.add_guest(onboot=1), site.add_guest()
     with site.cluster.client(1) as client:
-        client.mkdir(held_guests.FOLDER, parents=True)
+        client.mkdir(HELD_GUESTS, parents=True)
         for vmid in (wanted, other):
-            client.put(held_guests.hold_path(vmid), held_guests.TEXT)
+            client.put(hold_path(vmid), held_guests.TEXT)
         assert "guest release" in site.wait_problem("are held")["fix"]
         site.run("release", "--dry-run")
         assert site.qemus(wanted) == []
         assert site.run("release", "--yes")["started"] == [wanted]
         site.wait_counting(wanted)
-        assert (site.qemus(other), client.ls(held_guests.FOLDER)["entries"]) == ([], [])
+        assert (site.qemus(other), client.ls(HELD_GUESTS)["entries"]) == ([], [])

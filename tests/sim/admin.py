@@ -15,7 +15,8 @@ from cfs.tree.operations import ID_BYTES, Kind, Operation
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.node.node import Node
-from clusterd.reconfig.tree_requests import PATH, find_request
+from clusterd.paths import CONFIGURATION
+from clusterd.reconfig.tree_requests import find_request
 from clusterd.records.removed_nodes import NAME as REMOVALS
 from tests.sim import actions
 from tests.sim.actions import ELSEWHERE, Action
@@ -478,7 +479,7 @@ class Administrator:
 
     def _request_in_tree(self, node: Node, change: Change) -> None:
         """Treat the change as a write to corosync.conf in the tree, which is updated only once the change is active."""
-        written = Operation(self._ways.randbytes(ID_BYTES), Kind.PUT, PATH, change.body)
+        written = Operation(self._ways.randbytes(ID_BYTES), Kind.PUT, CONFIGURATION, change.body)
         asked, then = find_request(node.replica.state, written, node.active_config.config.text), change.then
         assert asked is not None and asked.text == change.body
 

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 
 from clusterd.config.schema import ClusterConfig
 from clusterd.node.node import Node
+from clusterd.paths import CONFIGURATION
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded, TrialStarted
-from clusterd.reconfig.tree_requests import KEPT_FROM, PATH
+from clusterd.reconfig.tree_requests import KEPT_FROM
 from tests.sim.build import SharedSetup
 from tests.sim.checkers.changes import DONE, REFUSED, UNKNOWN, Activated, Change, ChangeLog, Keys, Notice, Trial
 from tests.sim.clock import Clock
@@ -158,7 +159,7 @@ class ChangeRecorder:
             self.log.final[node] = (config.config_version, config.text)
             state = running[node].replica.state
             if state.limits.level >= KEPT_FROM:
-                copy = state.get(PATH)
+                copy = state.get(CONFIGURATION)
                 self.log.copies[node] = bytes(copy.data) if copy is not None else b""
         self.log.settled = self._recipe.plan.retire_after <= 1.0
         out = [host for node, host in sorted(self._hosts.items()) if node not in running and host.process is not None]

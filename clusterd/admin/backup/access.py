@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from typing import TypedDict
 
 from cfs.tree.permissions import is_private
-from clusterd.auth import password, web_users
+from clusterd.auth import web_users
+from clusterd.paths import API_TOKENS, JOIN_PASSWORD, WEB_USERS
 
 RIGHTS = ("user.cfg", "domains.cfg")
 """The files outside private directories with which Proxmox VE admits users."""
@@ -38,11 +39,11 @@ def find_revived(files: Mapping[str, bytes]) -> list[Revived]:
     for path, data in sorted(files.items()):
         folder, _, name = path.rpartition("/")
         role: str | None
-        if path == password.PATH:
+        if path == JOIN_PASSWORD:
             kind, name, role, words = "user", web_users.ADMIN, "admin", ["password", "--remove"]
-        elif folder == web_users.USERS and web_users.is_name(name) and name != web_users.ADMIN:
+        elif folder == WEB_USERS and web_users.is_name(name) and name != web_users.ADMIN:
             kind, role, words = "user", web_users.user_role(name, data), ["user", "remove", name]
-        elif folder == web_users.TOKENS and web_users.is_name(name):
+        elif folder == API_TOKENS and web_users.is_name(name):
             token = web_users.ApiToken.read(data)
             kind, role, words = "api-token", token.role if token else None, ["api-token", "remove", name]
         else:

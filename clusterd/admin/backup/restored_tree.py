@@ -16,25 +16,31 @@ from cfs.tree.guests import parse_guest_path
 from cfs.tree.tree import Tree
 from clusterd.admin import ssh_keys
 from clusterd.admin.backup.archive import ArbiterAccount, Backup
-from clusterd.auth import rate_limit, tokens, web_users
 from clusterd.client import Failed
 from clusterd.config import held_guests
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS
 from clusterd.paths import (
     AUTHORITY,
     AUTHORITY_KEY,
+    AUTHORIZED_KEYS,
     CONFIGURATION,
+    HELD_GUESTS,
+    JOIN_TOKENS,
     JOINING_FOLDER,
+    LEASES,
     LEAVING_FOLDER,
+    LOCKS,
+    OLD_JOIN_FAILURES,
     RENAMING,
+    SESSION_SALT,
     certificate_path,
+    hold_path,
     key_path,
 )
 from quorum.device import credentials
 from quorum.device.credentials import DeviceCredentials
 from transport.errors import BadArgument
 
-_OUTDATED = ("priv/lock", "priv/lease", tokens.FOLDER, rate_limit.OLD_FAILURES_PATH, JOINING_FOLDER, LEAVING_FOLDER)
+_OUTDATED = (LOCKS, LEASES, JOIN_TOKENS, OLD_JOIN_FAILURES, JOINING_FOLDER, LEAVING_FOLDER)
 """Locks, tokens and records of nodes that were joining or leaving. They concern processes that no longer exist."""
 _PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
 
@@ -48,7 +54,7 @@ def is_key(path: str) -> bool:
         AUTHORITY,
         AUTHORITY_KEY,
         credentials.PATH,
-        web_users.SALT,
+        SESSION_SALT,
         *_PROXMOX_TICKET_KEYS,
     )
 
@@ -91,8 +97,8 @@ def build_tree(backup: Backup) -> StateImage:
             )
     added: dict[str, bytes | None] = {}
     if guests := find_guests(entries):
-        added |= dict.fromkeys({"ha", held_guests.FOLDER} - entries.keys())
-        added |= dict.fromkeys(map(held_guests.hold_path, guests), held_guests.TEXT)
+        added |= dict.fromkeys({"ha", HELD_GUESTS} - entries.keys())
+        added |= dict.fromkeys(map(hold_path, guests), held_guests.TEXT)
     if original := arbiter_account(backup):
         added[credentials.FORMER_PATH] = original.certificate[: credentials.MAX_BYTES]
     revision, mtime = backup.revision, int(backup.time * 1e9)

@@ -25,10 +25,10 @@ from cfs.tree.operations import Code
 from cfs.tree.paths import check_path
 from clusterd.admin.importing.findings import Findings
 from clusterd.client import Failed
+from clusterd.paths import CONFIGURATION
 from transport.ids import MAX_NODE_ID
 
 PATH = Path("/var/lib/pve-cluster/config.db")
-CONFIG = "corosync.conf"
 _NANOSECONDS = 10**9
 _LAST_SECOND = 2**32 - 1
 _ROOT = "__version__"
@@ -143,7 +143,7 @@ def _find_obstacle(path: str, row: _Row) -> str | None:
         return f"is larger than {_LIMITS.file_bytes} bytes"
     if row.kind != DIRECTORY and _DIRECTORIES.fullmatch(path):
         return "must be a directory"
-    if row.kind == DIRECTORY and path == CONFIG:
+    if row.kind == DIRECTORY and path == CONFIGURATION:
         return "must be a file"
     return None
 
@@ -165,10 +165,10 @@ def replace_config(entries: Iterable[Entry], revision: int, text: bytes) -> dict
     revision: that of the change.
     """
     found = {entry.path: entry for entry in entries}
-    old = found.get(CONFIG)
+    old = found.get(CONFIGURATION)
     created, writer = (revision, 0) if old is None else (old.created, old.writer)
-    found[CONFIG] = make_entry(
-        CONFIG, FILE, text, revision=revision, created=created, mtime=time.time_ns(), writer=writer
+    found[CONFIGURATION] = make_entry(
+        CONFIGURATION, FILE, text, revision=revision, created=created, mtime=time.time_ns(), writer=writer
     )
     return found
 

@@ -22,6 +22,7 @@ from clusterd.cli.steps import (
 )
 from clusterd.client import Conflict, Denied, Failed, NoQuorum, NotFound, UsageError
 from clusterd.host import proxmox
+from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS
 from clusterd.text import join_first
 
 if TYPE_CHECKING:
@@ -125,7 +126,7 @@ def token(context: CommandContext) -> int:
     with context.client() as client:
         status = client.status()
         who, _ = audit.current_user()
-        client.mkdir(tokens.FOLDER, parents=True)
+        client.mkdir(JOIN_TOKENS, parents=True)
         client.put(tokens.token_path(made), tokens.token_file(expires, who))
     address = next(node["addresses"][0] for node in status["nodes"] if node["local"])
     answer = {"token": made, "expires": expires, "address": address}
@@ -361,7 +362,6 @@ def _check_own_host(context: CommandContext) -> None:
 
 def change_password(context: CommandContext) -> int:
     from clusterd.admin import create
-    from clusterd.auth import password
 
     with context.client() as client:
         check_may_change(client)
@@ -373,7 +373,7 @@ def change_password(context: CommandContext) -> int:
     if context["remove"]:
         removed = False
         with context.client() as client, contextlib.suppress(NotFound):
-            client.remove(password.PATH)
+            client.remove(JOIN_PASSWORD)
             removed = True
         done = "password removed" if removed else "the password is already removed"
         changes = [done] if removed else []

@@ -14,6 +14,7 @@ from clusterd.cli.files.files import read_content
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, check_may_change, confirm, is_interactive, prompt_secret, read_secret
 from clusterd.client import Conflict, Failed, NoDaemon, NotFound, UsageError
+from clusterd.paths import HELD_GUESTS, hold_path
 from clusterd.text import join_first
 
 if TYPE_CHECKING:
@@ -125,9 +126,9 @@ def _restore_files(context: CommandContext, client: Client, backup: Backup, orig
     confirm_origin(context, origin)
     confirm(question, context["yes"])
     if held:
-        client.mkdir(held_guests.FOLDER, parents=True)
+        client.mkdir(HELD_GUESTS, parents=True)
     for vmid in held:
-        client.put(held_guests.hold_path(vmid), held_guests.TEXT)
+        client.put(hold_path(vmid), held_guests.TEXT)
     done = Restoration([entry for entry in chosen if entry.path in plan], paths, overwrite=True)
     done.run(client, current)
     answer |= {"entries": done.rows, "revived": done.revived}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from clusterd.cli.doctor.finding import Finding, ok, skipped, warning
 from clusterd.cli.doctor.node_facts import NodeFacts
 from clusterd.control.hints import after_quorum
+from clusterd.paths import JOIN_PASSWORD
 
 
 def join_password(facts: NodeFacts) -> Finding:
@@ -19,7 +20,7 @@ def join_password(facts: NodeFacts) -> Finding:
         return skipped("no daemon")
     try:
         with facts.client() as client:
-            file = client.cat(password.PATH)["data"]
+            file = client.cat(JOIN_PASSWORD)["data"]
     except NotFound:
         return ok("none; adding a node requires a one-time token")
     except Denied:

@@ -6,10 +6,11 @@ import time
 from typing import Any
 
 from clusterd.admin import audit
-from clusterd.auth.web_users import TOKENS, ApiToken, new_secret, secret_digest, token_path
+from clusterd.auth.web_users import ApiToken, new_secret, secret_digest, token_path
 from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.web import records
+from clusterd.paths import API_TOKENS
 
 
 def create(context: CommandContext) -> int:
@@ -31,7 +32,7 @@ def create(context: CommandContext) -> int:
 
 def list_(context: CommandContext) -> int:
     with context.client() as client:
-        found = records.read_all(client, TOKENS)
+        found = records.read_all(client, API_TOKENS)
     now, tokens = time.time(), list[dict[str, Any]]()
     for name, file in sorted(found.items()):
         token = ApiToken.read(file)

@@ -7,11 +7,12 @@ from typing import Any
 
 from clusterd.auth import totp, web_users
 from clusterd.auth.password import matches
-from clusterd.auth.web_users import ADMIN, USERS, user_file, user_path, user_role
+from clusterd.auth.web_users import ADMIN, user_file, user_path, user_role
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.context import CommandContext
 from clusterd.cli.web import records
 from clusterd.client import Conflict, NotFound, UsageError
+from clusterd.paths import WEB_USERS
 
 _ABOUT_ADMIN = "the password of `admin` is the cluster's password", "run `clusterctl password` to change it"
 
@@ -44,7 +45,7 @@ def _read_password(context: CommandContext) -> str:
 
 def list_(context: CommandContext) -> int:
     with context.client() as client:
-        found = records.read_all(client, USERS)
+        found = records.read_all(client, WEB_USERS)
         own = b""
         with contextlib.suppress(NotFound):
             own = client.cat(user_path(ADMIN))["data"]

@@ -31,6 +31,7 @@ from clusterd.compat.pve2.guest_properties import GuestProperties
 from clusterd.compat.service import Client, Credentials
 from clusterd.control.requests.values import MAX_ENTRIES
 from clusterd.host import proxmox
+from clusterd.paths import PROXMOX_TOKENS
 from clusterd.server.handlers.node_values import RESERVED
 from clusterd.server.handlers.record import tag_of_note
 from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge
@@ -38,8 +39,6 @@ from transport.errors import BadArgument, ClusterError, QueueFull, TooLarge
 if TYPE_CHECKING:
     from clusterd.compat.programs import CompatServices
 
-TOKENS = "priv/token.cfg"
-"""The file with the API tokens: lines `USER!TOKEN SECRET`."""
 MAX_MESSAGE = 1 << 20
 """The maximum size of a request or response: the size of the buffer in PVE::IPCC."""
 _MAX_DATA = MAX_MESSAGE - RESPONSE_HEADER
@@ -222,7 +221,8 @@ class Pve2Session:
         token = body[:-1]
         _require(token and body[-1:] == b"\0" and b"\n" not in token and b"\0" not in token)
         known = False
-        for line in self._read(TOKENS).split(b"\n"):  # always all lines, so that the time does not depend on the token
+        # Compare all lines, so that the time does not depend on the token.
+        for line in self._read(PROXMOX_TOKENS).split(b"\n"):
             known |= compare_digest(line, token)
         if not known:
             raise _Failed(errno.ENOENT)

@@ -31,7 +31,7 @@ from typing import Any, Protocol
 from cfs.errors import Conflict, Exists, NoSuchEntry
 from cfs.tree.entries import Entry
 from cfs.tree.state import TreeState
-from clusterd.auth import password, tokens
+from clusterd.auth import tokens
 from clusterd.config import amend, device_section
 from clusterd.config.amend import NodeEntry
 from clusterd.config.draft import ConfigDraft
@@ -41,7 +41,7 @@ from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
 from clusterd.control.responses.cluster import JoinCheck, Joined, TakenBack
 from clusterd.control.responses.network import ProbeRow, Probes, ProbeTarget
-from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import checks
 from clusterd.server.admission.checks import Problem
 from clusterd.server.admission.join_password import JoinPassword
@@ -211,7 +211,7 @@ class Admission:
         token = await self._authenticate(address, secret, code, host.name)
         async with self._changing:
             if token is None:
-                entry = self._cluster.state.get(password.PATH)
+                entry = self._cluster.state.get(JOIN_PASSWORD)
                 self._password.require_unfinished(host.name, b"" if entry is None else bytes(entry.data))
             joined = await self._admit(address, token, host, ticket, by, force)
             self._password.finish(host.name)
@@ -359,7 +359,7 @@ class Admission:
             self._passwords.count_attempt(address)
             wrong = "unknown token: it has been used, has expired or belongs to another cluster"
         else:
-            entry = state.get(password.PATH)
+            entry = state.get(JOIN_PASSWORD)
             if entry is None:
                 raise NotAdmitted("this cluster has no password: run `clusterctl join-token` on one of its nodes")
             self._check_quorum()
@@ -384,7 +384,7 @@ class Admission:
         """Return the path of the token with which a host is joining, or "". It is in the tokens' folder."""
         token = (self._record(name) or {}).get("token")
         path = str(token.get("path")) if isinstance(token, dict) else ""
-        return path if path.rpartition("/")[0] == tokens.FOLDER else ""
+        return path if path.rpartition("/")[0] == JOIN_TOKENS else ""
 
     def _check_quorum(self) -> None:
         """Raise NoQuorum if this node cannot add nodes."""

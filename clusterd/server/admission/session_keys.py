@@ -4,8 +4,8 @@ Only one key is valid at a time. It is never an earlier cluster key, because a t
 under the present one. So all sessions end when a node is removed or the cluster key is replaced.
 
 A member that was off during a removal may pass the new cluster key to the removed node. The key therefore also depends
-on SALT, a file that is replaced with the certificate authority. That member gets the file only after it has excluded
-the removed node. Without the file, tickets are those of version 0.3.
+on SESSION_SALT, a file that is replaced with the certificate authority. That member gets the file only after it has
+excluded the removed node. Without the file, tickets are those of version 0.3.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import os
 from typing import Protocol
 
 from cfs.tree.state import TreeState
-from clusterd.auth.web_users import SALT
+from clusterd.paths import SESSION_SALT
 from transport.errors import Refused
 
 
@@ -56,7 +56,7 @@ class SessionKeys:
         if self._cluster.is_key_exposed:
             return self.local()
         try:
-            salt = self._cluster.state.get(SALT)
+            salt = self._cluster.state.get(SESSION_SALT)
         except Refused:
             return self.local()
         key = self._cluster.cluster_key

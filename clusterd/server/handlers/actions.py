@@ -33,10 +33,10 @@ from clusterd.control.requests.files import (
 )
 from clusterd.control.requests.groups import Lease, ReleaseLease, SendToGroup
 from clusterd.control.requests.values import SetValue
+from clusterd.paths import API_TOKENS, JOIN_PASSWORD, JOIN_TOKENS, WEB_USERS
 
-USERS, TOKENS, PASSWORD = "priv/web/users", "priv/web/tokens", "priv/join-password"
 GUESTS_GROUP = "clusterd-guests"
-_NAMED = {USERS: "the user {}", TOKENS: "the API token {}", "priv/join-token": "a join token"}
+_NAMED = {WEB_USERS: "the user {}", API_TOKENS: "the API token {}", JOIN_TOKENS: "a join token"}
 _BUSY = ("nodes/", "ha/", "reserved-ids")  # the guests' daily changes must not use up the allowance for users and keys
 _HEARTBEATS = ("lrm_status", "manager_status")  # Proxmox VE writes them every few seconds
 _GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby")
@@ -174,13 +174,13 @@ def _name(path: str) -> str:
     folder, _, name = path.rpartition("/")
     if folder in _NAMED:
         return _NAMED[folder].format(_short(name))
-    return "the cluster's password" if path == PASSWORD else _short(path)
+    return "the cluster's password" if path == JOIN_PASSWORD else _short(path)
 
 
 def _rights(part: PathRequest) -> str:
     """Return the role and the second factor in the new file of a user or token, in parentheses, or ""."""
     data = getattr(part, "data", b"")
-    if part.path != PASSWORD and part.path.rpartition("/")[0] not in (USERS, TOKENS):
+    if part.path != JOIN_PASSWORD and part.path.rpartition("/")[0] not in (WEB_USERS, API_TOKENS):
         return ""
     try:
         fields = json.loads(bytes(data)) if len(data) <= _MAX_USER_FILE else {}
@@ -219,4 +219,4 @@ def _guest_requests(messages: list[bytes], trusted: bool) -> Iterator[Action]:
 def known_name(name: str, folder: str, exists: Callable[[str], bool]) -> str:
     """Return the name of a user or token if it exists in this folder and is a plain word, else ""."""
     is_plain = name.isascii() and name.translate(str.maketrans("", "", "_.-")).isalnum()
-    return name if is_plain and ((name, folder) == ("admin", USERS) or exists(f"{folder}/{name}")) else ""
+    return name if is_plain and ((name, folder) == ("admin", WEB_USERS) or exists(f"{folder}/{name}")) else ""

@@ -19,7 +19,8 @@ from cfs.tree.chunked_bytes import Content
 from cfs.tree.operations import Kind, Operation
 from clusterd.config.newcomers import nodes_without_identity
 from clusterd.control.errors import ConfigRefused
-from clusterd.reconfig.tree_requests import PATH, find_request, may_change_config
+from clusterd.paths import CONFIGURATION
+from clusterd.reconfig.tree_requests import find_request, may_change_config
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.foreign_joins import find_leftovers
 from clusterd.server.handlers.tree_operations import transaction
@@ -75,7 +76,7 @@ class ConfigFileWrites:
         del self._running[ident.id]
         error = None if task.cancelled() else task.exception()
         if error is not None and not isinstance(error, ClusterError):  # its client may have disconnected
-            log_exception(f"internal error while writing {PATH}", error)
+            log_exception(f"internal error while writing {CONFIGURATION}", error)
 
     async def _carry_out(self, operation: Operation, ident: OperationId) -> Outcome:
         if not self._known(ident):
@@ -138,6 +139,6 @@ class ConfigFileWrites:
             self._host.config_written(self._node.active_config.config.config_version)
         except ConfigRefused as error:
             name = f"{self._host.config_name}:"
-            reasons = tuple(reason.replace(name, f"{PATH}:") for reason in error.problems or (str(error),))
+            reasons = tuple(reason.replace(name, f"{CONFIGURATION}:") for reason in error.problems or (str(error),))
             self._host.config_refused(reasons)
             raise ConfigRefused(reasons[0], reasons) from None

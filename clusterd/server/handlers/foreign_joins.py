@@ -12,7 +12,7 @@ from cfs.tree.state import TreeState
 from clusterd.config.newcomers import differs_otherwise, nodes_without_identity
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.requests.files import Part
-from clusterd.reconfig.tree_requests import PATH
+from clusterd.paths import CONFIGURATION
 
 
 def find_leftovers(state: TreeState, refused: Operation, text: bytes, active: ClusterConfig) -> list[Part]:
@@ -22,7 +22,12 @@ def find_leftovers(state: TreeState, refused: Operation, text: bytes, active: Cl
     text:    the content that the file would have had.
     """
     newcomers = nodes_without_identity(text, active)
-    if refused.kind is not Kind.RENAME or refused.to != PATH or not newcomers or differs_otherwise(text, active):
+    if (
+        refused.kind is not Kind.RENAME
+        or refused.to != CONFIGURATION
+        or not newcomers
+        or differs_otherwise(text, active)
+    ):
         return []
     source = state.get(refused.path)
     parts = [Part(op="rm", path=refused.path, revision=source.revision if source is not None else 0)]

@@ -22,6 +22,7 @@ from clusterd.control.requests.base import Operation, Request
 from clusterd.control.requests.joining import JoinCheck
 from clusterd.control.requests.logins import ChangeTotp, LogIn, LogOut
 from clusterd.control.requests.values import WriteLog
+from clusterd.paths import API_TOKENS, WEB_USERS
 from clusterd.server.connections.recording import OnAnswer
 from clusterd.server.handlers import actions
 from clusterd.server.handlers.allowance import Allowance
@@ -146,7 +147,7 @@ class Record:
     def on_wrong_credential(self, caller: Peer, credential: str) -> None:
         name, _, secret = credential.partition(":")
         if ":" not in secret:  # otherwise a session ticket, which expires in every browser
-            self.failed_logins.add(caller.address, "token", actions.known_name(name, actions.TOKENS, self._exists))
+            self.failed_logins.add(caller.address, "token", actions.known_name(name, API_TOKENS, self._exists))
 
     def _on_answer(self, caller: Peer, operation: Operation, request: Request, message: Mapping[str, Any]) -> None:
         code = message["error"]["code"] if "error" in message else "" if "ok" in message else _UNCERTAIN[0]
@@ -169,7 +170,7 @@ class Record:
         else:
             user, method = request.ticket.partition(":")[0], "password"
         if is_wrong:
-            self.failed_logins.add(caller.address, method, actions.known_name(user, actions.USERS, self._exists))
+            self.failed_logins.add(caller.address, method, actions.known_name(user, WEB_USERS, self._exists))
         elif answer and isinstance(request, LogIn):
             how = "with a password" if request.user else "with a one-time link"
             self.add(caller, "login", f"logged in {how}", f"{answer['user']}@pve")

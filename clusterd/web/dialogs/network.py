@@ -12,6 +12,7 @@ from clusterd.client import AsyncClient, NotFound
 from clusterd.config import datacenter
 from clusterd.control.responses.status import Status
 from clusterd.netcheck.shared_networks import SharedNetwork
+from clusterd.paths import DATACENTER
 from clusterd.text import join_names
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from clusterd.web.file_text import text_of
@@ -61,7 +62,7 @@ async def add(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
 async def _migration_network(cluster: AsyncClient) -> str:
     """Return the network that datacenter.cfg sets for migrations, or ""."""
     with suppress(NotFound):
-        text = text_of((await cluster.cat(datacenter.PATH))["data"]) or ""
+        text = text_of((await cluster.cat(DATACENTER))["data"]) or ""
         return datacenter.read_properties(text, "migration").get("network", "")
     return ""
 

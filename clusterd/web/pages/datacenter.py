@@ -12,8 +12,9 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from clusterd.client import AsyncClient, NotFound, UsageError
-from clusterd.config.datacenter import PATH, find_errors, read_properties, set_properties
+from clusterd.config.datacenter import find_errors, read_properties, set_properties
 from clusterd.control.responses.status import Status
+from clusterd.paths import DATACENTER
 from clusterd.web.file_text import data_of, ending_of, text_of
 from clusterd.web.links import read_networks
 from clusterd.web.requests import read_form
@@ -52,10 +53,10 @@ async def load(request: Request, cluster: AsyncClient, status: Status) -> Mappin
 async def _read(cluster: AsyncClient) -> Draft:
     """Return the present version of the file, or an empty one with revision 0."""
     try:
-        file = await cluster.cat(PATH)
+        file = await cluster.cat(DATACENTER)
     except NotFound:
-        return Draft(PATH, 0, b"")
-    return Draft(PATH, file["revision"], file["data"])
+        return Draft(DATACENTER, 0, b"")
+    return Draft(DATACENTER, file["revision"], file["data"])
 
 
 def _set_options(text: str, form: Mapping[str, str]) -> str:
@@ -80,10 +81,10 @@ async def _save(request: Request, cluster: AsyncClient, present: Draft) -> Attem
     else:
         current = text_of(present.data)
         if current is None:
-            raise UsageError(f"{PATH} is not text, so it cannot be changed here", "replace it on the page Files")
+            raise UsageError(f"{DATACENTER} is not text, so it cannot be changed here", "replace it on the page Files")
         text = _set_options(current, form)
         data = text.encode()
-    draft = Draft(PATH, int(revision), data, form.get("operation_id", "")[:64])
+    draft = Draft(DATACENTER, int(revision), data, form.get("operation_id", "")[:64])
     if errors := find_errors(text):
         return Attempt(False, draft, UsageError("; ".join(errors)))
     return await save(cluster, draft)

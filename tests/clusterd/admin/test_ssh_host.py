@@ -12,7 +12,7 @@ import pytest
 from clusterd.admin import ssh_host
 from clusterd.client import Failed
 from clusterd.host import ssh_copies
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
+from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS
 
 needs_bash = pytest.mark.needs("/bin/bash")
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"

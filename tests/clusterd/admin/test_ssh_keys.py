@@ -5,7 +5,7 @@ from __future__ import annotations
 from clusterd.admin import ssh_keys
 from clusterd.admin.ssh_keys import NodeKeys, add_keys, remove_keys
 from clusterd.client import Client
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS, KNOWN_HOSTS
+from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS
 from tests.clusterd.conftest import ServedNode
 
 HP1 = NodeKeys("hp1", ("10.0.0.1",), ("ssh-rsa H1", "ssh-ed25519 E1"), "ssh-rsa R1")

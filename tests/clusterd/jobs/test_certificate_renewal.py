@@ -8,9 +8,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
 
-from clusterd.auth import certificates, tokens
+from clusterd.auth import certificates
 from clusterd.jobs import certificate_renewal
 from clusterd.jobs.certificate_renewal import TreeCertificates, plan_renewal
+from clusterd.paths import JOIN_TOKENS
 
 NOW = dt.datetime(2026, 12, 23, tzinfo=dt.UTC)
 NODES = {"hp1": ["10.0.0.1", "10.1.0.1"], "hp2": ["10.0.0.2", "10.1.0.2"]}
@@ -113,7 +114,7 @@ def test_a_removal_deletes_all_join_tokens():
     """Tokens are deleted together with a revoked authority, but kept if the authority is only renewed."""
     found = made()
     found.listed = {"hp1": NODES["hp1"]}
-    revoking = {"op": "rm", "path": tokens.FOLDER, "recursive": True}
+    revoking = {"op": "rm", "path": JOIN_TOKENS, "recursive": True}
     assert revoking in certificate_renewal.transaction_steps(plan_renewal(found, NOW))
     assert revoking not in certificate_renewal.transaction_steps(plan_renewal(made(days=2900), NOW))
 

@@ -10,7 +10,7 @@ import pytest
 from cfs.events import Outcome, TreeChanged
 from cfs.limits import Limits
 from cfs.tree.operations import ID_BYTES, Kind, Operation
-from clusterd.reconfig.tree_requests import PATH
+from clusterd.paths import CONFIGURATION
 from tests.clusterd.memory import MemoryCluster, config_text
 from transport.errors import QueueFull
 
@@ -32,7 +32,7 @@ def make_mounted_cluster() -> MemoryCluster:
 
 
 def copies(memory: MemoryCluster) -> set[bytes | None]:
-    found = (host.node.replica.state.get(PATH) for host in memory.hosts.values() if host.alive)
+    found = (host.node.replica.state.get(CONFIGURATION) for host in memory.hosts.values() if host.alive)
     return {entry.data if entry is not None else None for entry in found}
 
 
@@ -52,7 +52,7 @@ def propose(memory: MemoryCluster, number: int, kind: Kind, path: str = "", data
 def write_file(memory: MemoryCluster, number: int, data: bytes) -> None:
     """Write to corosync.conf as any program would."""
     node = memory.hosts[number].node
-    operation = Operation(data[:1] * ID_BYTES, Kind.PUT, PATH, data, writer=number, time=1)
+    operation = Operation(data[:1] * ID_BYTES, Kind.PUT, CONFIGURATION, data, writer=number, time=1)
     memory.run_action(number, lambda: node.propose(operation, memory.now))
     memory.run(0.1)
 
@@ -71,7 +71,7 @@ def test_the_copy_is_written_once() -> None:
     """The lowest member writes the copy with a single operation."""
     memory = make_mounted_cluster()
     assert copies(memory) == {memory.text}
-    entry = memory.hosts[3].node.replica.state.stat(PATH)
+    entry = memory.hosts[3].node.replica.state.stat(CONFIGURATION)
     assert (entry.revision, entry.writer) == (1, 1)
     assert 1_700_000_000 <= entry.mtime / 10**9 <= 1_700_000_000 + memory.now
     memory.run(30.0)
@@ -105,7 +105,7 @@ def test_the_next_member_writes_the_copy_if_the_lowest_is_dead() -> None:
     memory.run_action(3, lambda: memory.hosts[3].node.change_config(SECOND, memory.now))
     memory.run(0.5)
     assert copies(memory) == {SECOND}
-    assert memory.hosts[3].node.replica.state.stat(PATH).writer == 2
+    assert memory.hosts[3].node.replica.state.stat(CONFIGURATION).writer == 2
 
 
 def test_a_newer_file_on_one_node_does_not_reach_the_tree() -> None:
@@ -125,7 +125,7 @@ def test_a_refused_copy_is_not_retried_all_the_time() -> None:
     """If a directory is in the way, the copy is not attempted until that directory has been removed."""
     memory = make_cluster()
     node = memory.hosts[2].node
-    made = Operation(b"d" * ID_BYTES, Kind.MKDIR, PATH, writer=2, time=1)
+    made = Operation(b"d" * ID_BYTES, Kind.MKDIR, CONFIGURATION, writer=2, time=1)
     memory.run_action(2, lambda: node.propose(made, memory.now))
     memory.run(0.1)
     memory.run_action(1, lambda: memory.hosts[1].node.request_level(memory.now))
@@ -133,7 +133,7 @@ def test_a_refused_copy_is_not_retried_all_the_time() -> None:
     index = node.replica.state.index
     memory.run(5.0)
     assert node.replica.state.index == index
-    gone = Operation(b"g" * ID_BYTES, Kind.DELETE, PATH, writer=2, time=1)
+    gone = Operation(b"g" * ID_BYTES, Kind.DELETE, CONFIGURATION, writer=2, time=1)
     memory.run_action(2, lambda: node.propose(gone, memory.now))
     memory.run(0.1)
     assert copies(memory) == {memory.text}

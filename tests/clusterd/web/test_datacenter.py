@@ -8,7 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from clusterd.client import Client
-from clusterd.config.datacenter import PATH, find_errors, read_properties, set_properties
+from clusterd.config.datacenter import find_errors, read_properties, set_properties
+from clusterd.paths import DATACENTER
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers
 
@@ -21,13 +22,13 @@ def node(serve: Callable[..., ServedNode]) -> ServedNode:
     """A served fake node with users and a datacenter.cfg."""
     served = serve(users=FakeUsers())
     with Client(served.path) as cluster:
-        cluster.put(PATH, TEXT.encode())
+        cluster.put(DATACENTER, TEXT.encode())
     return served
 
 
 def content(node: ServedNode) -> str:
     with Client(node.path) as cluster:
-        return str(cluster.cat(PATH)["data"].decode())
+        return str(cluster.cat(DATACENTER)["data"].decode())
 
 
 def revision_in(page: str) -> str:
@@ -97,7 +98,7 @@ def test_a_change_of_somebody_else_is_not_overwritten(node: ServedNode, form: di
     browser = Browser(node.path)
     revision = revision_in(browser.get(ADDRESS).text)
     with Client(node.path) as cluster:
-        cluster.put(PATH, b"keyboard: en-us\n")
+        cluster.put(DATACENTER, b"keyboard: en-us\n")
     answer = browser.post(ADDRESS, data={"revision": revision, **form})
     assert "was changed in the meantime" in answer.text and "Replace their version" in answer.text
     assert content(node) == "keyboard: en-us\n" and "en-us" in answer.text
@@ -114,7 +115,7 @@ def test_a_form_never_replaces_a_file_that_it_cannot_read(node: ServedNode):
     """Such as one with an umlaut in an old encoding."""
     old = b"keyboard: de\ndescription: B\xfcro\n"
     with Client(node.path) as cluster:
-        revision = cluster.put(PATH, old)["revision"]
+        revision = cluster.put(DATACENTER, old)["revision"]
         form = {"type": "insecure", "revision": str(revision)}
         assert Browser(node.path).post(ADDRESS, data=form).status_code == 400
-        assert cluster.cat(PATH)["data"] == old
+        assert cluster.cat(DATACENTER)["data"] == old

@@ -23,6 +23,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.paths import REPLICATION_JOBS
 from guests.cluster.majority import has_majority
 from guests.cluster.tree import File
 from guests.config import jobs
@@ -246,7 +247,10 @@ class Rack:
         self.n1.call(power.start)
 
     def add_job(self, target: str, vmid: int = 100) -> None:
-        self.put(jobs.PATH, jobs.set_job(self.cluster.tree.get(jobs.PATH, File()).text, vmid, "n1", target, "daily"))
+        self.put(
+            REPLICATION_JOBS,
+            jobs.set_job(self.cluster.tree.get(REPLICATION_JOBS, File()).text, vmid, "n1", target, "daily"),
+        )
 
     def move_file(self, to: str, vmid: int = 100) -> None:
         self.put(guest_path(to, vmid), self.cluster.tree.pop(guest_path(self.owner(vmid), vmid)).text)

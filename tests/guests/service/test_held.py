@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from clusterd.client import Conflict
-from clusterd.config import held_guests
+from clusterd.paths import hold_path
 from guests.service import creation, power
 from guests.service.cold_start import start_after_boot
 from tests.guests.service.rack import Rack
 
-HOLD = held_guests.hold_path(100)
+HOLD = hold_path(100)
 
 
 def boot(rack: Rack) -> None:
@@ -50,7 +50,7 @@ def test_a_held_guest_cannot_be_destroyed(rack: Rack) -> None:
 def test_a_start_releases_only_its_own_guest(rack: Rack) -> None:
     for vmid in (100, 101):
         rack.add_guest("onboot: 1", vmid=vmid)
-        rack.put(held_guests.hold_path(vmid), "held")
+        rack.put(hold_path(vmid), "held")
     rack.n1.call(power.start)
     rack.n1.reboot()
     boot(rack)

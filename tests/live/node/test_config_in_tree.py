@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 import pytest
 
-from clusterd.reconfig.tree_requests import PATH
+from clusterd.paths import CONFIGURATION
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.full
-NEW = f"{PATH}.new"
+NEW = f"{CONFIGURATION}.new"
 
 
 def next_version(text: str, old: str = "", new: str = "") -> str:
@@ -28,7 +28,7 @@ def config_files(cluster: Cluster, *nodes: int) -> set[str]:
 
 def read_from_tree(cluster: Cluster, node: int) -> str:
     with cluster.client(node) as client:
-        return client.cat(PATH)["data"].decode()
+        return client.cat(CONFIGURATION)["data"].decode()
 
 
 def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
@@ -36,7 +36,7 @@ def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
     cluster = lab(3, "totem.token=1000")
     first = cluster.config(1).read_text()
     second = next_version(first, "token: 1000", "token: 1200")
-    code, answer, stderr = cluster.ctl(2, "fs", "put", PATH, "-", stdin=second.encode())
+    code, answer, stderr = cluster.ctl(2, "fs", "put", CONFIGURATION, "-", stdin=second.encode())
     assert code == 0, stderr
     wait_until(lambda: config_files(cluster) == {second}, "the same files")
     wait_until(lambda: {read_from_tree(cluster, node) for node in (1, 2, 3)} == {second}, "in the tree")
@@ -46,7 +46,7 @@ def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
     third = next_version(second, "token: 1200", "token: 1500")
     assert cluster.ctl(1, "fs", "put", NEW, "-", stdin=third.encode())[0] == 0
     assert config_files(cluster) == {second}
-    assert cluster.ctl(3, "fs", "mv", NEW, PATH)[0] == 0
+    assert cluster.ctl(3, "fs", "mv", NEW, CONFIGURATION)[0] == 0
     wait_until(lambda: config_files(cluster) == {third}, "the same files")
     assert cluster.ctl(1, "fs", "cat", NEW)[0] == 7
 
@@ -55,14 +55,14 @@ def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
     older, same = second, third.replace("token: 1500", "token: 1700")
     for text, reasons in ((wrong, 2), (older, 1), (same, 1)):
         assert cluster.ctl(1, "fs", "put", NEW, "-", stdin=text.encode())[0] == 0
-        code, answer, stderr = cluster.ctl(1, "fs", "mv", NEW, PATH)
+        code, answer, stderr = cluster.ctl(1, "fs", "mv", NEW, CONFIGURATION)
         assert (code, answer["error"]["code"], len(answer["error"]["problems"])) == (2, "CONFIG", reasons), stderr
         if text is wrong:
-            assert all(re.match(rf"{PATH}:\d+: ", problem) for problem in answer["error"]["problems"])
+            assert all(re.match(rf"{CONFIGURATION}:\d+: ", problem) for problem in answer["error"]["problems"])
         else:
             assert "raise it to 4 or more" in answer["error"]["problems"][0]
         assert answer["error"]["problems"][0] in cluster.log(1)
-    assert cluster.ctl(1, "fs", "rm", PATH)[0] == 8
+    assert cluster.ctl(1, "fs", "rm", CONFIGURATION)[0] == 8
     assert config_files(cluster) == {third}
     assert {read_from_tree(cluster, node) for node in (1, 2, 3)} == {third}
 
@@ -78,7 +78,7 @@ def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
     cluster.stop(3)
     wait_until(lambda: cluster.members(1) == [1, 2], "two left")
     fifth = next_version(fourth, "token: 1600", "token: 1000")
-    assert cluster.ctl(1, "fs", "put", PATH, "-", stdin=fifth.encode())[0] == 0
+    assert cluster.ctl(1, "fs", "put", CONFIGURATION, "-", stdin=fifth.encode())[0] == 0
     assert config_files(cluster, 3) == {fourth}
     shutil.rmtree(cluster.state_dir(3) / "store")
     cluster.start(3)

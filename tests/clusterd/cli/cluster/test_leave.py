@@ -10,15 +10,13 @@ from typing import Any
 import pytest
 
 from clusterd.admin import leave, quorum_device
-from clusterd.auth import tokens, totp
-from clusterd.auth.web_users import SALT
+from clusterd.auth import totp
 from clusterd.client import Client, Failed, NotFound
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
 from clusterd.host import disk_probe
-from clusterd.host.ssh_copies import AUTHORIZED_KEYS
 from clusterd.jobs import certificate_renewal
-from clusterd.paths import AUTHORITY, AUTHORITY_KEY, RENAMING
+from clusterd.paths import AUTHORITY, AUTHORITY_KEY, AUTHORIZED_KEYS, JOIN_TOKENS, RENAMING, SESSION_SALT
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
@@ -229,8 +227,8 @@ def plant(client: Client, path: str, data: bytes | None) -> None:
 @pytest.mark.parametrize(
     ("path", "data"),
     [
-        *((path, None) for path in (SALT, AUTHORITY, AUTHORITY_KEY, "nodes/n1/pve-ssl.key")),
-        *((path, b"x") for path in ("priv/web", tokens.FOLDER, "nodes/n1", AUTHORITY_KEY)),
+        *((path, None) for path in (SESSION_SALT, AUTHORITY, AUTHORITY_KEY, "nodes/n1/pve-ssl.key")),
+        *((path, b"x") for path in ("priv/web", JOIN_TOKENS, "nodes/n1", AUTHORITY_KEY)),
     ],
 )
 def test_nothing_that_the_node_has_planted_keeps_its_secrets_valid(
@@ -239,11 +237,11 @@ def test_nothing_that_the_node_has_planted_keeps_its_secrets_valid(
     with Client(without_n3.path) as client:
         certificate_renewal.renew_certificates(client)
         key = client.cat(AUTHORITY_KEY)["data"]
-        plant(client, f"{tokens.FOLDER}/old", b"{}")
+        plant(client, f"{JOIN_TOKENS}/old", b"{}")
         plant(client, path, data)
         assert "will retry" not in ctl("delnode", "n3", "--yes").out
-        assert client.cat(AUTHORITY_KEY)["data"] != key and client.cat(SALT)["data"]
-    assert tokens.FOLDER not in without_n3.backend.tree
+        assert client.cat(AUTHORITY_KEY)["data"] != key and client.cat(SESSION_SALT)["data"]
+    assert JOIN_TOKENS not in without_n3.backend.tree
 
 
 def test_join_tokens_and_ssh_keys_go_although_other_keys_cannot_be_replaced(
@@ -257,12 +255,12 @@ def test_join_tokens_and_ssh_keys_go_although_other_keys_cannot_be_replaced(
     monkeypatch.setattr(certificate_renewal, "renew_certificates", fails)
     monkeypatch.setattr(quorum_device, "renew_key", fails)
     with Client(without_n3.path) as client:
-        plant(client, f"{tokens.FOLDER}/old", b"{}")
+        plant(client, f"{JOIN_TOKENS}/old", b"{}")
         plant(client, RENAMING, b"n3 n1")
         plant(client, AUTHORIZED_KEYS, b"ssh-rsa A root@n1\nssh-rsa B root@n3\n")
         assert len(ctl("delnode", "n3", "--yes", "--json").json["warnings"]) == 4
         assert client.cat(AUTHORIZED_KEYS)["data"] == b"ssh-rsa A root@n1\n"
-    assert tokens.FOLDER not in without_n3.backend.tree
+    assert JOIN_TOKENS not in without_n3.backend.tree
 
 
 def test_ssh_keys_of_a_node_that_has_left_do_not_wait_for_the_arbiter(ctl: Ctl, node: ServedNode) -> None:

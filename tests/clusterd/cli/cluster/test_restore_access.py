@@ -18,10 +18,11 @@ from clusterd.admin.backup import archive, encryption, new_host, restored_tree, 
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.processes import service
 from clusterd.auth import certificates
-from clusterd.auth.web_users import SALT, ApiToken
+from clusterd.auth.web_users import ApiToken
 from clusterd.client import Client, Failed
 from clusterd.host import disk_probe
 from clusterd.jobs.certificate_renewal import renew_certificates
+from clusterd.paths import SESSION_SALT
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.admin.test_backup import CONFIG, PRIVATE, PUBLIC
 from tests.clusterd.admin.test_backup_access import WITH_PASSPHRASE
@@ -49,7 +50,7 @@ class Cluster:
         for path in ("priv/web/tokens", "priv/web/users", "priv/join-token"):
             client.mkdir(path, parents=True)
         unused = {"priv/qdevice.pem": credentials().encode(), "priv/join-token/1": b"", "priv/authkey.key": b"k"}
-        for path, data in {**REVOKED, **unused, SALT: b"s", "a": b"1"}.items():
+        for path, data in {**REVOKED, **unused, SESSION_SALT: b"s", "a": b"1"}.items():
             self.revision = client.put(path, data)["revision"]
         self.signer = ctl("backup", str(self.file), "--key", PUBLIC, "--json").json["signer"]
         for path in (*REVOKED, "a"):

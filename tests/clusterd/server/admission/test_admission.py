@@ -25,7 +25,7 @@ from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
 from clusterd.control.responses.network import ProbeRow, ProbeTarget
 from clusterd.health import running_version
-from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
+from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import known_addresses
 from clusterd.server.admission.admission import Admission, Busy, NotAdmitted
 from clusterd.server.admission.checks import DEVICE_LEVEL
@@ -188,7 +188,7 @@ async def test_a_host_with_a_token_becomes_a_node(world: World):
 
 async def test_wrong_secrets_change_nothing_and_cause_a_wait(world: World):
     """After five wrong passwords, even the right one is refused for a minute."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     for _ in range(5):
         with pytest.raises(NotAdmitted, match="wrong password"):
             await world.admission.admit("10.0.0.4", "wrong", HP4, TICKET)
@@ -214,7 +214,7 @@ async def guess(world: World, members: list[Admission], count: int) -> int:
 
 async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, monkeypatch: pytest.MonkeyPatch):
     """An attacker with many addresses gets no further by asking all members. Tokens still work."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     monkeypatch.setattr(password, "matches", lambda secret, _: secret == "right")
     members = [world.admission, *(world.another_member() for _ in range(2))]
     assert FREE_ADDRESSES <= await guess(world, members, 100) <= FREE_ADDRESSES * len(members)
@@ -236,7 +236,7 @@ async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, m
 
 async def test_a_repeated_wrong_password_counts_once(world: World):
     """A host that keeps sending an old password does not make others at its address wait."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     for _ in range(5 * FREE_FAILURES):
         world.now += 61.0
         with pytest.raises(NotAdmitted, match="wrong password"):
@@ -247,7 +247,7 @@ async def test_a_repeated_wrong_password_counts_once(world: World):
 @pytest.mark.parametrize("count", [[], "x", [99, 4e9], [99, "nan"], [99, "-inf"]])
 async def test_a_damaged_count_locks_nobody_out(world: World, count: Any):
     """A damaged count, or one from a clock that was ahead, is ignored."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     rows = {short_digest(f"10.0.0.{number}"): count for number in range(30)}
     world.values[99] = {KEY: json.dumps({"addresses": rows, "known": {}, "codes": {}}).encode()}
     assert (await world.admission.check("10.0.0.4", "right", HP4))["problems"] == []
@@ -255,7 +255,7 @@ async def test_a_damaged_count_locks_nobody_out(world: World, count: Any):
 
 async def test_a_node_without_quorum_tests_no_passwords(world: World):
     """It could not add the host anyway."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     world.cluster.missing = "2 of 3 votes needed, 1 present"
     with pytest.raises(NoQuorum, match="n1 is not quorate"):
         await world.admission.measure("10.0.0.4", "wrong", HP4, b"p" * 16)
@@ -263,7 +263,7 @@ async def test_a_node_without_quorum_tests_no_passwords(world: World):
 
 async def test_wrong_passwords_are_limited_while_the_store_is_full(world: World, monkeypatch: pytest.MonkeyPatch):
     """The count does not depend on the store."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
 
     async def fail(*_: object) -> None:
         raise NoSpace("the store is full")
@@ -278,7 +278,7 @@ async def test_wrong_passwords_are_limited_while_the_store_is_full(world: World,
 
 async def test_a_valid_token_never_waits(world: World):
     """A valid token is accepted even if other hosts in the same network have used wrong secrets."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     for wrong in ("wrong", tokens.new_token("AB" * 32)) * 3:
         with pytest.raises(NotAdmitted):
             await world.admission.check("fd00::66", wrong, HP4)
@@ -289,7 +289,7 @@ async def test_a_valid_token_never_waits(world: World):
 
 async def test_concurrent_attempts_count_like_sequential_ones(world: World, monkeypatch: pytest.MonkeyPatch):
     """Concurrent attempts with wrong passwords are limited like sequential ones."""
-    await world.put(password.PATH, password.password_file("right"))
+    await world.put(JOIN_PASSWORD, password.password_file("right"))
     tested: list[str] = []
     monkeypatch.setattr(password, "matches", lambda secret, file: bool(tested.append(secret)))
     tries = (world.admission.check("10.0.0.4", f"guess {number}", HP4) for number in range(50))
@@ -417,7 +417,7 @@ async def test_a_host_cancels_its_join_with_its_ticket(world: World):
 async def test_a_join_can_be_cancelled_after_all_tokens_were_revoked(world: World):
     """A join can be cancelled even if the folder of its token no longer exists."""
     await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
-    await world.cluster.change({}, [Part(op="rm", path=tokens.FOLDER, recursive=True)])
+    await world.cluster.change({}, [Part(op="rm", path=JOIN_TOKENS, recursive=True)])
     assert (await world.admission.cancel_join("hp4", TICKET))["stays"] is False
     assert not world.there(f"{JOINING_FOLDER}/hp4") and not world.there(tokens.token_path(TOKEN))
 
@@ -442,7 +442,7 @@ async def test_a_join_record_does_not_keep_a_token_alive(world: World, event: st
     if event == "expired":
         world.now += 600
     elif event == "revoked":
-        await world.cluster.change({}, [Part(op="rm", path=tokens.FOLDER, recursive=True)])
+        await world.cluster.change({}, [Part(op="rm", path=JOIN_TOKENS, recursive=True)])
     else:
         world.cluster.vote(4)
         world.admission.on_config_applied()
@@ -476,7 +476,7 @@ async def test_an_interrupted_join_can_be_repeated_with_the_same_token(world: Wo
 
 async def test_hosts_join_one_at_a_time(world: World):
     """A second host must wait, because two incomplete joins could result in two quorate partitions."""
-    await world.put(password.PATH, password.password_file("p"))
+    await world.put(JOIN_PASSWORD, password.password_file("p"))
     await world.admission.admit("10.0.0.4", "p", HP4, TICKET)
     with pytest.raises(Busy, match="hp4 is currently joining"):
         await world.admission.admit(
@@ -486,7 +486,7 @@ async def test_hosts_join_one_at_a_time(world: World):
 
 async def test_of_two_hosts_admitted_at_once_one_waits(world: World, monkeypatch: pytest.MonkeyPatch):
     """If two members admit hosts at the same time, the host with the older record continues."""
-    await world.put(password.PATH, password.password_file("p"))
+    await world.put(JOIN_PASSWORD, password.password_file("p"))
     both, change = asyncio.Barrier(2), world.cluster.change
 
     async def later(conditions: dict[str, int], parts: list[Part]) -> None:

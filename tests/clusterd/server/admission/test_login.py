@@ -15,6 +15,7 @@ from clusterd.auth import password, web_users
 from clusterd.auth.credentials import WebUser
 from clusterd.auth.sessions import LIFETIME
 from clusterd.auth.web_users import ApiToken, new_secret, secret_digest, token_path, user_file, user_path
+from clusterd.paths import JOIN_PASSWORD
 from clusterd.server.admission.ended_sessions import EndedSessions
 from clusterd.server.admission.login import LINK_LIFETIME, MAX_TOKEN_USES, Login
 from clusterd.server.admission.password_check import NotAdmitted
@@ -40,7 +41,7 @@ class LoginWorld(World):
 async def world() -> LoginWorld:
     """A cluster with a password, the viewer `anna` and an API token."""
     made = LoginWorld()
-    await made.put(password.PATH, password.password_file(PASSWORD))
+    await made.put(JOIN_PASSWORD, password.password_file(PASSWORD))
     await made.put(user_path("anna"), user_file("viewing-only-7", "viewer"))
     return made
 
@@ -101,7 +102,7 @@ async def test_five_wrong_passwords_make_their_address_wait(world: LoginWorld):
 
 async def test_a_new_password_ends_all_sessions(world: LoginWorld):
     ticket = (await world.login.log_in("10.0.0.9", "admin", PASSWORD))["ticket"]
-    await world.put(password.PATH, password.password_file("another-kettle-42"))
+    await world.put(JOIN_PASSWORD, password.password_file("another-kettle-42"))
     assert world.login.identify(ticket) is None
 
 
@@ -165,7 +166,7 @@ async def test_a_password_that_changes_during_a_login_logs_in_nobody(
     loop, new = asyncio.get_running_loop(), password.password_file("another-kettle-42")
 
     def matches(secret: str, file: bytes) -> bool:
-        asyncio.run_coroutine_threadsafe(world.put(password.PATH, new), loop).result(5)
+        asyncio.run_coroutine_threadsafe(world.put(JOIN_PASSWORD, new), loop).result(5)
         return True
 
     monkeypatch.setattr(password, "matches", matches)
@@ -206,7 +207,7 @@ async def test_nobody_is_refused_while_the_tree_is_not_readable(world: LoginWorl
 
 async def test_an_administrator_needs_a_password_to_log_in(world: LoginWorld):
     """Without a cluster password, no password is right."""
-    await world.put(password.PATH, b"")
+    await world.put(JOIN_PASSWORD, b"")
     for secret in ("", "x"):
         with pytest.raises(NotAdmitted, match="wrong user name"):
             await world.login.log_in("10.0.0.9", "admin", secret)
@@ -238,6 +239,6 @@ async def test_a_ticket_of_the_previous_version_is_valid_and_can_end(world: Logi
 
 
 def password_file_of(world: LoginWorld) -> bytes:
-    entry = world.cluster.state.get(password.PATH)
+    entry = world.cluster.state.get(JOIN_PASSWORD)
     assert entry is not None
     return bytes(entry.data)

@@ -24,6 +24,7 @@ from clusterd.auth.rate_limit import (
 from clusterd.auth.sessions import LIFETIME, Ticket, issue_ticket
 from clusterd.auth.web_users import ApiToken, secret_digest, token_path, user_file, user_path
 from clusterd.control.requests.files import Part
+from clusterd.paths import JOIN_PASSWORD
 from clusterd.server.admission import ended_sessions
 from clusterd.server.admission.guesses import FREE_ADDRESSES
 from clusterd.server.admission.login import LINK_LIFETIME
@@ -44,7 +45,7 @@ def cheap_hashes(monkeypatch: pytest.MonkeyPatch) -> None:
 async def world() -> LoginWorld:
     """A cluster in which `admin` and the viewer `anna` have the same password."""
     made = LoginWorld()
-    await made.put(password.PATH, password.password_file(PASSWORD))
+    await made.put(JOIN_PASSWORD, password.password_file(PASSWORD))
     await made.put(user_path("anna"), user_file(PASSWORD, "viewer"))
     return made
 

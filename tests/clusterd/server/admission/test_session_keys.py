@@ -6,10 +6,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from clusterd.auth import password
 from clusterd.auth.sessions import LIFETIME, MAX_AGE, issue_ticket
-from clusterd.auth.web_users import SALT
 from clusterd.control.requests.files import Part
+from clusterd.paths import JOIN_PASSWORD, SESSION_SALT
 from clusterd.server.admission.login import FINISH_WITHIN
 from clusterd.server.admission.password_check import NotAdmitted
 from tests.clusterd.server.admission.test_admission import NOW
@@ -33,7 +32,7 @@ async def rotate_key(world: LoginWorld) -> None:
 
 
 async def replace_salt(world: LoginWorld) -> None:
-    await world.put(SALT, b"new")
+    await world.put(SESSION_SALT, b"new")
 
 
 def forge(world: LoginWorld, session: str = "", file: bytes = b"") -> str:
@@ -102,16 +101,16 @@ async def test_a_session_cannot_begin_in_the_future(world: LoginWorld):
 async def test_a_users_file_that_is_put_back_revives_no_session(world: LoginWorld, written: int, valid: bool):
     """Clocks may differ a little, and a date in the future locks nobody out."""
     ticket = forge(world, file=b"file")
-    await world.put(password.PATH, b"")
-    await world.cluster.change({}, [Part(op="put", path=password.PATH, data=b"file", mtime=int(NOW + written) * 10**9)])
+    await world.put(JOIN_PASSWORD, b"")
+    await world.cluster.change({}, [Part(op="put", path=JOIN_PASSWORD, data=b"file", mtime=int(NOW + written) * 10**9)])
     world.now = 600
     assert (world.login.identify(ticket) is not None) is valid
 
 
 async def test_a_session_can_continue_with_a_ticket_for_its_users_new_file(world: LoginWorld):
     """It does so after its user has enabled a second factor."""
-    await world.put(password.PATH, b"")
-    await world.cluster.change({}, [Part(op="put", path=password.PATH, data=b"file", mtime=int(NOW + 500) * 10**9)])
+    await world.put(JOIN_PASSWORD, b"")
+    await world.cluster.change({}, [Part(op="put", path=JOIN_PASSWORD, data=b"file", mtime=int(NOW + 500) * 10**9)])
     world.now = 500
     assert world.login.identify(forge(world, f"{int(NOW):x}-{0:016x}", b"file")) is not None
 

@@ -25,6 +25,7 @@ from clusterd.control.errors import CodeRequired
 from clusterd.control.requests import OPERATIONS
 from clusterd.control.requests.logins import ChangeTotp
 from clusterd.health import running_version
+from clusterd.paths import JOIN_PASSWORD
 from clusterd.server.admission import used_codes
 from clusterd.server.admission.join_password import JOIN_TIME
 from clusterd.server.admission.member_query import StatusValues
@@ -46,7 +47,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> LoginWorld:
     """A cluster in which `admin` has a second factor, and the viewer `anna` has none."""
     monkeypatch.setattr(password, "_N", 2)
     made = LoginWorld()
-    await made.put(password.PATH, totp.with_factor(password.password_file(PASSWORD), FACTOR))
+    await made.put(JOIN_PASSWORD, totp.with_factor(password.password_file(PASSWORD), FACTOR))
     await made.put(user_path("anna"), user_file(PASSWORD, "viewer"))
     return made
 
@@ -80,7 +81,7 @@ def test_a_clock_may_differ_by_one_step(steps: int, valid: bool):
 @pytest.mark.parametrize("damaged", [None, {}, {"key": "!", "step": 0}, {"key": "", "step": 0}])
 async def test_a_damaged_factor_admits_nobody(world: LoginWorld, damaged: Any):
     file = json.loads(totp.with_factor(password.password_file(PASSWORD), FACTOR)) | {"totp": damaged}
-    await world.put(password.PATH, json.dumps(file).encode())
+    await world.put(JOIN_PASSWORD, json.dumps(file).encode())
     assert not await logs_in(world, "") and not await logs_in(world, CODE)
 
 

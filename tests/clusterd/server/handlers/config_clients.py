@@ -7,16 +7,16 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, cast
 
 from cfs.events import Outcome, ReadFailed, ReadReady, StatusChanged
+from clusterd.paths import CONFIGURATION
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded
-from clusterd.reconfig.tree_requests import PATH
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from tests.clusterd.memory import MemoryCluster, config_text
 from tests.clusterd.server.handlers.views import views_of
 
 SECOND, THIRD = config_text(3, version=2), config_text(3, version=3)
 SLOWER = config_text(3, version=2, totem=" token: 700\n")
-NEW = f"{PATH}.new"
+NEW = f"{CONFIGURATION}.new"
 Answer = TypeVar("Answer")
 
 
@@ -112,7 +112,7 @@ def formed() -> MemoryCluster:
 def everywhere(memory: MemoryCluster) -> set[tuple[bytes, bytes | None]]:
     """Return the active text of each node, with the text in its tree."""
     nodes = [host.node for host in memory.hosts.values() if host.alive]
-    found = [(node.active_config.config.text, node.replica.state.get(PATH)) for node in nodes]
+    found = [(node.active_config.config.text, node.replica.state.get(CONFIGURATION)) for node in nodes]
     return {(text, entry.data if entry is not None else None) for text, entry in found}
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from clusterd.control.errors import ConfigRefused
-from clusterd.reconfig.tree_requests import PATH
+from clusterd.paths import CONFIGURATION
 from quorum.overlap import TOO_MUCH
 from tests.clusterd.memory import MemoryCluster, config_text
 from tests.clusterd.server.handlers.config_clients import SECOND, SLOWER, THIRD, Socket, ahead, everywhere, formed
@@ -18,7 +18,7 @@ from transport.errors import NoQuorum, OutcomeUnknown, Refused
 async def _change(socket: Socket, way: str, text: bytes) -> Any:
     """Change the configuration in one of the ways that users have."""
     if way == "write":
-        return await socket.put(PATH, text)
+        return await socket.put(CONFIGURATION, text)
     if way == "set":
         return await socket.answer(socket.backend.admin.configure(text, 1, dry_run=False))
     socket.read_config = lambda: text  # type: ignore[method-assign]
@@ -154,7 +154,7 @@ def test_a_client_can_wait_for_the_confirmation() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 1)
-        await socket.put(PATH, SLOWER)
+        await socket.put(CONFIGURATION, SLOWER)
         changed = ["totem.token: (not set) -> 700"]
         trial = {"until": 1.7e9 + 60, "missing": [], "changed": changed}
         assert socket.backend.views.status()["cluster"]["trial"] == trial
@@ -174,7 +174,7 @@ def test_a_client_can_roll_an_unconfirmed_change_back() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 1)
-        await socket.put(PATH, SLOWER)
+        await socket.put(CONFIGURATION, SLOWER)
         waiting = asyncio.ensure_future(socket.backend.admin.config_confirmed())
         answer = await socket.answer(socket.backend.admin.config_back())
         assert (answer["config_version"], answer["changed"]) == (3, ["totem.token: 700 -> (not set)"])
@@ -193,7 +193,7 @@ def test_a_rollback_can_be_previewed() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 1)
-        await socket.put(PATH, SLOWER)
+        await socket.put(CONFIGURATION, SLOWER)
         answer = await socket.answer(socket.backend.admin.config_back(dry_run=True))
         assert (answer["config_version"], answer["changed"]) == (2, ["totem.token: 700 -> (not set)"])
         assert everywhere(memory) == {(SLOWER, SLOWER)}
@@ -244,7 +244,7 @@ def test_clients_waiting_for_a_confirmation_are_answered_when_the_node_leaves() 
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 1)
-        await socket.put(PATH, SLOWER)
+        await socket.put(CONFIGURATION, SLOWER)
         waiting = asyncio.ensure_future(socket.backend.admin.config_confirmed())
         await asyncio.sleep(0)
         socket.backend.refuse_all()

@@ -11,7 +11,7 @@ from cfs.errors import Conflict, Denied, NoSuchEntry
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests.files import Part
 from clusterd.health.problems import NodeReport
-from clusterd.reconfig.tree_requests import PATH
+from clusterd.paths import CONFIGURATION
 from clusterd.server.handlers import cluster_problems
 from tests.clusterd.memory import MemoryCluster, config_text
 from tests.clusterd.server.handlers.config_clients import NEW, SECOND, THIRD, Socket, ahead, everywhere, formed
@@ -24,7 +24,7 @@ def test_a_written_text_is_active_before_the_writer_is_answered() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 2)
-        assert (await socket.put(PATH, SECOND))["path"] == PATH
+        assert (await socket.put(CONFIGURATION, SECOND))["path"] == CONFIGURATION
         assert everywhere(memory) == {(SECOND, SECOND)}
         assert socket.written == [2]
         memory.run_action(3, lambda: memory.hosts[3].node.change_config(THIRD, memory.now))
@@ -41,7 +41,7 @@ def test_the_active_configuration_is_returned_as_written() -> None:
         memory = formed()
         sockets = [Socket(memory, number) for number in (1, 2, 3)]
         assert sockets[0].backend.views.config_text() == {"config_version": 1, "text": memory.text.decode()}
-        await sockets[0].put(PATH, SECOND)
+        await sockets[0].put(CONFIGURATION, SECOND)
         assert [s.backend.views.config_text()["config_version"] for s in sockets] == [2, 2, 2]
         assert {s.backend.views.config_text()["text"] for s in sockets} == {SECOND.decode()}
 
@@ -56,7 +56,7 @@ def test_a_text_can_be_prepared_in_another_file_and_moved() -> None:
         socket, other = Socket(memory, 2), Socket(memory, 3)
         await other.put(NEW, SECOND)
         assert everywhere(memory) == {(memory.text, None)}
-        await socket.answer(socket.backend.files.mv(NEW, PATH, socket.ident()))
+        await socket.answer(socket.backend.files.mv(NEW, CONFIGURATION, socket.ident()))
         assert everywhere(memory) == {(SECOND, SECOND)}
         assert memory.hosts[1].node.replica.state.get(NEW) is None
 
@@ -69,12 +69,12 @@ def test_partial_writes_and_transactions_are_judged_by_the_resulting_text() -> N
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 1)
-        await socket.put(PATH, memory.text)
+        await socket.put(CONFIGURATION, memory.text)
         assert everywhere(memory) == {(memory.text, memory.text)}
         at = memory.text.index(b"config_version: 1") + len(b"config_version: ")
-        await socket.answer(socket.backend.files.write(PATH, at, b"2", False, socket.ident()))
+        await socket.answer(socket.backend.files.write(CONFIGURATION, at, b"2", False, socket.ident()))
         assert everywhere(memory) == {(SECOND, SECOND)}
-        parts = [Part(op="put", path="tmp", data=THIRD), Part(op="mv", path="tmp", to=PATH)]
+        parts = [Part(op="put", path="tmp", data=THIRD), Part(op="mv", path="tmp", to=CONFIGURATION)]
         await socket.answer(socket.backend.files.transaction([], parts, socket.ident()))
         assert everywhere(memory) == {(THIRD, THIRD)}
 
@@ -87,7 +87,7 @@ def test_a_refused_text_changes_nothing_and_is_explained() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 2)
-        await socket.put(PATH, SECOND)
+        await socket.put(CONFIGURATION, SECOND)
         for text, reason in (
             (SECOND.replace(b"version: 2", b"version: x"), "corosync.conf:2: "),
             (memory.text, "config_version is 1, but 2 is active"),
@@ -95,18 +95,18 @@ def test_a_refused_text_changes_nothing_and_is_explained() -> None:
         ):
             await socket.put(NEW, text)
             with pytest.raises(ConfigRefused) as refused:
-                await socket.answer(socket.backend.files.mv(NEW, PATH, socket.ident()))
+                await socket.answer(socket.backend.files.mv(NEW, CONFIGURATION, socket.ident()))
             assert reason in refused.value.problems[0]
             assert socket.told[-1] == refused.value.problems
             assert everywhere(memory) == {(SECOND, SECOND)}
             assert memory.hosts[3].node.replica.state.cat(NEW) == text
         with pytest.raises(Denied):
-            await socket.answer(socket.backend.files.rm(PATH, False, socket.ident()))
+            await socket.answer(socket.backend.files.rm(CONFIGURATION, False, socket.ident()))
         assert "cannot be removed" in socket.told[-1][0]
         with pytest.raises(NoSuchEntry):
-            await socket.answer(socket.backend.files.mv("nothing", PATH, socket.ident()))
+            await socket.answer(socket.backend.files.mv("nothing", CONFIGURATION, socket.ident()))
         with pytest.raises(Conflict):
-            await socket.put(PATH, THIRD, revision=99)
+            await socket.put(CONFIGURATION, THIRD, revision=99)
         assert everywhere(memory) == {(SECOND, SECOND)}
 
     asyncio.run(run())
@@ -118,11 +118,11 @@ def test_a_write_activates_a_text_on_a_node_that_is_ahead() -> None:
     async def run() -> None:
         memory = ahead()
         socket = Socket(memory, 1)
-        await socket.put(PATH, THIRD)
+        await socket.put(CONFIGURATION, THIRD)
         assert everywhere(memory) == {(THIRD, THIRD)}
         memory, fourth = ahead(), config_text(3, version=4)
         socket = Socket(memory, 1)
-        await socket.put(PATH, fourth, socket.node.replica.state.stat(PATH).revision)
+        await socket.put(CONFIGURATION, fourth, socket.node.replica.state.stat(CONFIGURATION).revision)
         assert everywhere(memory) == {(fourth, fourth)}
 
     asyncio.run(run())
@@ -134,7 +134,7 @@ def test_a_text_replaced_after_the_agreement_is_not_moved() -> None:
     async def run() -> None:
         memory = formed()
         socket, other = Socket(memory, 2), Socket(memory, 3)
-        await socket.put(PATH, memory.text)
+        await socket.put(CONFIGURATION, memory.text)
         await socket.put(NEW, SECOND)
         late: list[asyncio.Future[Any]] = []
 
@@ -142,7 +142,7 @@ def test_a_text_replaced_after_the_agreement_is_not_moved() -> None:
             socket.between = lambda: None
             late.append(asyncio.ensure_future(other.backend.files.put(NEW, THIRD, None, other.ident())))
 
-        moving = asyncio.ensure_future(socket.backend.files.mv(NEW, PATH, socket.ident()))
+        moving = asyncio.ensure_future(socket.backend.files.mv(NEW, CONFIGURATION, socket.ident()))
         held: list[Any] = []
         told = socket.backend.on_concluded
         socket.backend.on_concluded = lambda *words: held.append(words)  # type: ignore[method-assign]
@@ -167,10 +167,10 @@ def test_a_repeated_request_gets_the_same_answer() -> None:
         socket, other = Socket(memory, 2), Socket(memory, 3)
         await socket.put(NEW, SECOND)
         ident = socket.ident()
-        moving, again = (asyncio.ensure_future(socket.backend.files.mv(NEW, PATH, ident)) for _ in range(2))
+        moving, again = (asyncio.ensure_future(socket.backend.files.mv(NEW, CONFIGURATION, ident)) for _ in range(2))
         first = await socket.answer(moving)
         assert await again == first
-        assert await other.answer(other.backend.files.mv(NEW, PATH, ident)) == first
+        assert await other.answer(other.backend.files.mv(NEW, CONFIGURATION, ident)) == first
 
     asyncio.run(run())
 
@@ -182,14 +182,14 @@ def test_a_request_repeated_after_a_crash_between_its_steps_succeeds() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 2)
-        await socket.put(PATH, SECOND)
-        seen = socket.node.replica.state.stat(PATH).revision
+        await socket.put(CONFIGURATION, SECOND)
+        seen = socket.node.replica.state.stat(CONFIGURATION).revision
         memory.run_action(2, lambda: memory.hosts[2].node.change_config(THIRD, memory.now))
         memory.run(0.2)
         assert everywhere(memory) == {(THIRD, THIRD)}
-        assert (await socket.put(PATH, THIRD, seen))["path"] == PATH
+        assert (await socket.put(CONFIGURATION, THIRD, seen))["path"] == CONFIGURATION
         with pytest.raises(Conflict):
-            await socket.put(PATH, config_text(3, version=4), seen)
+            await socket.put(CONFIGURATION, config_text(3, version=4), seen)
 
     asyncio.run(run())
 
@@ -200,9 +200,9 @@ def test_a_transaction_can_release_a_lock_of_this_node() -> None:
     async def run() -> None:
         memory = formed()
         socket = Socket(memory, 2)
-        await socket.put(PATH, memory.text)
+        await socket.put(CONFIGURATION, memory.text)
         await socket.answer(socket.backend.files.mkdir("priv/lock/x", True, socket.ident()))
-        parts = [Part(op="put", path=PATH, data=SECOND), Part(op="rm", path="priv/lock/x")]
+        parts = [Part(op="put", path=CONFIGURATION, data=SECOND), Part(op="rm", path="priv/lock/x")]
         await socket.answer(socket.backend.files.transaction([], parts, socket.ident()))
         assert everywhere(memory) == {(SECOND, SECOND)}
         assert socket.node.replica.state.get("priv/lock/x") is None
@@ -217,7 +217,7 @@ def test_a_change_completes_after_its_client_has_disconnected() -> None:
         memory = formed()
         socket = Socket(memory, 2)
         await socket.put(NEW, SECOND)
-        moving = asyncio.ensure_future(socket.backend.files.mv(NEW, PATH, socket.ident()))
+        moving = asyncio.ensure_future(socket.backend.files.mv(NEW, CONFIGURATION, socket.ident()))
         socket.between = lambda: moving.cancel() and None
         with pytest.raises(asyncio.CancelledError):
             await socket.answer(moving)
@@ -239,13 +239,13 @@ def test_without_quorum_and_in_local_mode() -> None:
         memory.kill(3)
         memory.run(5.0)
         with pytest.raises(NoQuorum):
-            await socket.put(PATH, SECOND)
+            await socket.put(CONFIGURATION, SECOND)
         assert everywhere(memory) == {(memory.text, None)}
         memory = formed()
         socket = Socket(memory, 1)
         socket.local = True
-        await socket.put(PATH, b"no configuration at all")
-        await socket.answer(socket.backend.files.rm(PATH, False, socket.ident()))
+        await socket.put(CONFIGURATION, b"no configuration at all")
+        await socket.answer(socket.backend.files.rm(CONFIGURATION, False, socket.ident()))
         assert everywhere(memory) == {(memory.text, None)}
 
     asyncio.run(run())
@@ -270,7 +270,7 @@ async def test_a_node_added_by_another_program_is_refused_without_leftovers() ->
     """Proxmox VE's `pvecm addnode` first makes the node's directories, then replaces corosync.conf."""
     memory = formed()
     socket = Socket(memory, 2)
-    await socket.put(PATH, memory.text)
+    await socket.put(CONFIGURATION, memory.text)
     before = memory.hosts[1].node.replica.state.ls(recursive=True)
 
     async def add(text: bytes) -> str:
@@ -278,7 +278,7 @@ async def test_a_node_added_by_another_program_is_refused_without_leftovers() ->
             await socket.answer(socket.backend.files.mkdir(f"nodes/n4/{name}", True, socket.ident()))
         await socket.put(NEW, text)
         with pytest.raises(ConfigRefused) as refused:
-            await socket.answer(socket.backend.files.mv(NEW, PATH, socket.ident()))
+            await socket.answer(socket.backend.files.mv(NEW, CONFIGURATION, socket.ident()))
         return str(refused.value)
 
     node = "node {\n  name: n4\n  nodeid: 4\n  ring0_addr: 10.0.0.4\n  }\n"
@@ -297,7 +297,7 @@ async def test_a_refused_node_is_a_problem_for_a_while(monkeypatch: pytest.Monke
     socket = Socket(memory, 2)
     node = b"nodelist {\n  node {\n  name: n4\n  nodeid: 4\n  ring0_addr: 10.0.0.4\n  }\n"
     with pytest.raises(ConfigRefused):
-        await socket.put(PATH, SECOND.replace(b"nodelist {\n", node))
+        await socket.put(CONFIGURATION, SECOND.replace(b"nodelist {\n", node))
     (problem,) = NodeReport.decode(socket.views.problems.update()).problems
     assert problem["text"] == "another program tried to add n4, which only clusterctl can do"
     assert problem["fix"] == "on n4: clusterctl add 10.0.0.2"

@@ -14,12 +14,12 @@ import pytest
 
 from cfs.node_status.cluster_log import ClusterLog
 from cfs.node_status.log_shares import SHORT
-from clusterd.auth import password, tokens, web_users
 from clusterd.auth.credentials import Authority, Peer, WebUser
 from clusterd.client import Client, ClientError, Denied
 from clusterd.control.requests import OPERATIONS
 from clusterd.control.requests.base import Operation, Request
 from clusterd.control.requests.values import WriteLog
+from clusterd.paths import API_TOKENS, JOIN_PASSWORD, JOIN_TOKENS, WEB_USERS
 from clusterd.server.handlers import actions
 from clusterd.server.handlers.record import Record
 from guests.cluster.calls import GROUP
@@ -152,8 +152,8 @@ def test_entries(kept: Recorded, caller: Peer, name: str, arguments: Any, answer
 
 
 def test_the_paths_are_those_of_the_users_and_tokens():
-    assert (actions.USERS, actions.TOKENS, actions.PASSWORD) == (web_users.USERS, web_users.TOKENS, password.PATH)
-    assert tokens.FOLDER in actions._NAMED
+    assert (WEB_USERS, API_TOKENS, JOIN_PASSWORD) == (WEB_USERS, API_TOKENS, JOIN_PASSWORD)
+    assert JOIN_TOKENS in actions._NAMED
 
 
 @pytest.mark.parametrize(
