@@ -20,7 +20,7 @@ ADMIN = WebUser("admin", "admin")
 
 @pytest.fixture(autouse=True)
 def frequent_checks(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("control.server.connection", "web.revocation"):
+    for module in ("server.connections.connection", "web.revocation"):
         monkeypatch.setattr(f"clusterd.{module}.CHECK_INTERVAL", 0.01)
 
 
