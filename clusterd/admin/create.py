@@ -20,7 +20,7 @@ from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.host.waiting import Deadline
-from clusterd.jobs import certificate_renewal
+from clusterd.jobs import certificate_renewal, renewal
 from clusterd.paths import JOIN_PASSWORD
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
@@ -93,7 +93,7 @@ def create_cluster(place: NodePaths, new: NewCluster, report: ReportStep) -> Sta
         if alone is not None:
             report("the cluster now contains this host's files")
             _report_leftovers(place, new.node, report)
-        make_node_directories(client, new.node)
+        renewal.make_node_directories(client, new.node)
         for reason in certificate_renewal.renew_certificates(client, replace=alone is not None):
             report(f"created {reason}")
         if new.password and set_password(client, new.password):
@@ -183,14 +183,6 @@ def _keys(place: NodePaths) -> None:
                 read(path)
             except authkey.KeyFileError as error:
                 raise Failed(str(error), "fix the file or move it away") from None
-
-
-def make_node_directories(client: Client, node: str) -> None:
-    """Create the directories in the tree that other programs expect every node to have."""
-    parts = [
-        {"op": "mkdir", "path": f"nodes/{node}/{name}", "parents": True} for name in ("lxc", "priv", "qemu-server")
-    ]
-    client.transaction(parts)
 
 
 def wait_until_writable(client: Client, seconds: float) -> None:

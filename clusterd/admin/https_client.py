@@ -12,21 +12,20 @@ import json
 import socket
 import ssl
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from clusterd.client import Denied, Failed, OutcomeUnknown, UsageError
 from clusterd.client.errors import from_wire
 from clusterd.config.defaults import WEB_PORT
-from clusterd.host import proxmox, resolver
-from clusterd.host.deadlines import NAME_TIMEOUT, call_within
+from clusterd.host import proxmox
+from clusterd.host.connecting import CONNECT_TIMEOUT, connect_within, connection_error, open_connection
+from clusterd.host.deadlines import call_within
 
-CONNECT_TIMEOUT = 5.0
-"""Seconds within which a connection must be established."""
 TIMEOUT = 40.0
 """Seconds within which a reply must arrive. The members may first have to agree on a configuration change."""
 _MOST = 4 << 20
 _CHANGES = (("POST", "/join"), ("POST", "/join/back"))
-_T = TypeVar("_T")
+
 
 Trust = Callable[[str], bool]
 """Returns True if a certificate with this fingerprint may be trusted."""
@@ -130,16 +129,6 @@ def check_reachable(host: str, port: int) -> None:
         raise connection_error(host, port, error) from None
 
 
-def open_connection(host: str, port: int) -> socket.socket:
-    """Return a TCP connection. Raises OSError and Timeout."""
-    return connect_within(host, port, lambda: socket.create_connection((host, port), CONNECT_TIMEOUT))
-
-
-def connect_within(host: str, port: int, connect: Callable[[], _T]) -> _T:
-    """Limit the time for a connection, because a socket's timeout does not apply to the lookup of the name."""
-    return call_within(NAME_TIMEOUT + CONNECT_TIMEOUT, connect, f"{host}, port {port} was not resolved and reached")
-
-
 def _exchange(
     connection: _Connection, method: str, path: str, body: bytes | None, seconds: float | None = None
 ) -> tuple[http.client.HTTPResponse, bytes]:
@@ -165,17 +154,6 @@ def _exchange(
     finally:
         with contextlib.suppress(OSError):
             socket.socket.shutdown(sock, socket.SHUT_RDWR)  # ends the thread, which would block `close`
-
-
-def connection_error(host: str, port: int, error: Exception, service: str = "clusterd-web") -> Failed:
-    """Return the error for a host that cannot be reached. service: the program that should listen there."""
-    if missing := resolver.missing_interface(host):
-        return Failed(f"{host}: this host has no interface {missing}", "to list the interfaces, run `ip link`")
-    if isinstance(error, socket.gaierror):
-        return Failed(f"{host}: the name does not resolve on this host", "use an IP address instead")
-    reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    text = f"cannot connect to {host}, port {port}: {reason}"
-    return Failed(text, f"check that {service} is running on that host, and that its firewall allows the port")
 
 
 def trust_fingerprint(fingerprint: str) -> Trust:

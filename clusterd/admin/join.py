@@ -39,7 +39,7 @@ from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
-from clusterd.jobs import certificate_renewal
+from clusterd.jobs import certificate_renewal, renewal
 from clusterd.netcheck import findings
 from clusterd.netcheck.findings import Finding
 from clusterd.netcheck.listening import answer_probes
@@ -307,7 +307,7 @@ class JoinAttempt:
                     client.remove(f"{JOINING_FOLDER}/{request.name}")
                     if tokens.is_token(request.secret):
                         client.remove(tokens.used_path(tokens.token_path(request.secret)))
-                create.make_node_directories(client, request.name)
+                renewal.make_node_directories(client, request.name)
                 for made in certificate_renewal.renew_certificates(client):
                     self._report(f"created {made}")
                 if request.votes != 1:  # a new node starts with one vote

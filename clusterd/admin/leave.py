@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterd.admin import audit, create, own_certificate, quorum_device, ssh_keys
+from clusterd.admin import audit, create, own_certificate
 from clusterd.admin.config_edit import (
     change_config,
     change_votes,
@@ -46,7 +46,7 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import increment_version
 from clusterd.host.waiting import Deadline
-from clusterd.jobs import certificate_renewal
+from clusterd.jobs import arbiter_key, certificate_renewal, ssh_keys
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER, OLD_JOIN_FAILURES, WEB_FOLDER
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
@@ -178,7 +178,7 @@ def _replace_secrets(client: Client, name: str, report: ReportStep, warn: Report
         for reason in certificate_renewal.renew_certificates(client, replace=True):
             report(f"created {reason}")
     with step():
-        if made := quorum_device.renew_key(client, replace=True):
+        if made := arbiter_key.renew_key(client, replace=True):
             report(f"created {made}")
 
 

@@ -18,18 +18,19 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from cfs.limits import DEVICE_LEVEL
-from clusterd.admin import arbiter_enrollment
 from clusterd.admin.config_edit import change_config, change_device_votes, check_node_change
 from clusterd.admin.undo import guard
 from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
-from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.config.schema import ClusterConfig
 from clusterd.config.values import is_address
 from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.health import running_version
 from clusterd.health.running_version import RunningVersion
 from clusterd.host.waiting import Deadline
+from clusterd.jobs import arbiter_enrollment
+from clusterd.jobs.arbiter_key import node_keys, read_credentials, renew_key, write_credentials
 from clusterd.text import join_names
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT
@@ -160,26 +161,6 @@ def is_far(round_trip: float) -> bool:
     return round_trip >= _FAR
 
 
-def read_credentials(client: Client) -> tuple[DeviceCredentials | None, int]:
-    """Return the cluster's credentials for its arbiter, and the revision of their file (0 if there is none).
-
-    Raises Failed if the file is damaged.
-    """
-    answer = client.files([PATH])
-    if not answer["files"]:
-        return None, 0
-    file = answer["files"][0]
-    try:
-        return DeviceCredentials.decode(file["data"]), file["revision"]
-    except ValueError as error:
-        raise Failed(f"{PATH} is damaged: {error}", f"run clusterctl fs rm {PATH}, then this command again") from None
-
-
-def node_keys(config: ClusterConfig) -> frozenset[bytes]:
-    """Return the public keys of all nodes."""
-    return frozenset(node.identity for node in config.transport.nodes.values())
-
-
 def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
     """Return True if the arbiter accepts the cluster's key, so that no token is needed.
 
@@ -236,7 +217,7 @@ def set_up(
             change_device_votes(client, lambda _: 0)
             report("took the quorum device's votes away, because two arbiters must never vote at the same time")
         if new is not None:
-            _write_credentials(client, new, revision)
+            write_credentials(client, new, revision)
             report("stored the cluster's key for the arbiter in the tree")
         if not _has_keys(before, arbiter):
             change_config(client, partial(device_section.set_arbiter, keys=arbiter.keys))
@@ -290,42 +271,6 @@ def remove(client: Client, report: ReportStep) -> None:
     change_device_votes(client, lambda _: 0)
     change_config(client, device_section.remove_device)
     report("removed the quorum device from corosync.conf")
-
-
-def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> str:
-    """Replace the cluster's key for the arbiter if a removed node has it. Return what was created and why, or "".
-
-    dry_run: only return that text.
-    replace: do so even if the file names no removed node, which could have deleted its own line.
-    Raises a ClientError if the arbiter cannot be reached. The daemon then tries again later.
-    """
-    present, revision = read_credentials(client)
-    if present is None:
-        return ""
-    text = client.config_text()["text"].encode()
-    config = load_config(text, NodeSelector(id=client.status()["node"]["id"]), active=True)
-    listed, where = node_keys(config), config.device
-    if where is None or (present.nodes <= listed and not replace) or not present.nodes:
-        return ""
-    if not dry_run:
-        device = client.status().get("qdevice")
-        host = (device and device.get("address")) or where.host  # the name server may be down
-        fresh = arbiter_enrollment.enroll(host, where.port, config.cluster_name, present, listed)
-        try:
-            _write_credentials(client, fresh, revision)
-        except Conflict:  # another node has replaced it
-            return ""
-    return "a new key for the arbiter, because a removed node had the previous one"
-
-
-def _write_credentials(client: Client, credentials: DeviceCredentials, revision: int) -> None:
-    """Replace the key in the tree. Raises Conflict if the file no longer has this revision."""
-    client.mkdir(PATH.rpartition("/")[0], parents=True)
-    try:
-        client.cas(PATH, credentials.encode(), revision)
-    except Conflict:
-        text = "another command has just changed the cluster's key for the arbiter"
-        raise Conflict(text, "run clusterctl qdevice status, and repeat the command if necessary") from None
 
 
 def _is_at(draft: ConfigDraft, arbiter: Arbiter) -> bool:
@@ -431,7 +376,7 @@ def _restore(
     change_config(client, partial(device_section.restore_device, before=before))
     if new is not None and present == new:
         if had is not None and (new.provisional or had.authority != new.authority):
-            _write_credentials(client, had, revision)
+            write_credentials(client, had, revision)
         elif new.provisional:
             client.remove(PATH)
     change_device_votes(client, device_section.wanted_votes)

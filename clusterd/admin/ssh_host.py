@@ -19,11 +19,11 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from clusterd.admin.processes.service import MOUNT
-from clusterd.admin.ssh_keys import NodeKeys, share_keys
 from clusterd.client import Client, Failed
 from clusterd.host import ssh_copies
 from clusterd.host.deadlines import full_name, run_command
 from clusterd.host.ssh_copies import home
+from clusterd.jobs.ssh_keys import NodeKeys, share_keys
 from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS
 
 CIPHERS = "aes128-ctr,aes192-ctr,aes256-ctr,aes128-gcm@openssh.com,aes256-gcm@openssh.com,chacha20-poly1305@openssh.com"

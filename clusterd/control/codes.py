@@ -42,9 +42,8 @@ JOIN_DEADLINE = 60.0
 ARBITER = 0
 """The id that stands for the arbiter among the nodes' ids in a lab's cuts."""
 
-OWN_ADDRESS = "the address belongs to this node"
-"""The reason of a member that would connect to itself. Its arbiter would fail together with it."""
-UNKNOWN_NAME = "the name cannot be resolved"
+OWN_ADDRESS, UNKNOWN_NAME = "the address belongs to this node", "the name cannot be resolved"
+"""Two reasons why a member cannot use an arbiter. Members send them to each other as codes: never reword them."""
 
 EXIT_STATUS: Final[dict[str, int]] = {
     "FAILED": 1,

@@ -1,7 +1,6 @@
 """Runs the daemon's periodic tasks, such as removing unfinished joins, publishing addresses and renewing certificates.
 
-Certificates are created by a separate program, `clusterctl updatecerts`, which runs as the daemon's user. The daemon
-therefore does not have to load the libraries that create certificates. The program runs only if the tree already has a
+Certificates are renewed by a separate process (clusterd/jobs/renewal.py), and only if the tree already has a
 certificate authority.
 """
 
@@ -9,23 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
-import subprocess
 import time
 from collections.abc import Callable, Mapping
-from functools import partial
 from pathlib import Path
 
 from clusterd.config.schema import ClusterConfig
-from clusterd.control.client_errors import ClientError, Failed, OutcomeUnknown, from_wire
+from clusterd.control.client_errors import ClientError, OutcomeUnknown
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
+from clusterd.daemon.job_runner import run_job
 from clusterd.health.problems import backup_problem, certificate_problem, disk_problem
-from clusterd.host import daily_backup, kernel
-from clusterd.host.children import start_child
-from clusterd.host.own_thread import run_in_own_thread
-from clusterd.host.program import module_command, module_environment
+from clusterd.host import daily_backup
 from clusterd.paths import AUTHORITY
 from clusterd.server.admission.admission import CHECK_INTERVAL, Admission
 from clusterd.server.admission.device_votes import DeviceVotes
@@ -173,21 +167,12 @@ class PeriodicTasks:
             self._report("backup", backup_problem(me, self._config().name_of(me), last, time.time()))
 
     async def _renew(self) -> None:
-        """Run `clusterctl updatecerts`, which logs what it creates."""
-        command = [*module_command("clusterd.cli"), "--socket", self._socket, "updatecerts", "--json"]
+        """Renew the certificates in a separate process, and report a failure as a problem of this node."""
+        failure: ClientError | None = None
         try:
-            process = await run_in_own_thread(partial(_start, command))
-        except OSError as error:
-            self._log.warning(f"certificates: cannot run clusterctl updatecerts: {error}")
-            return
-        try:
-            failure = await asyncio.wait_for(_wait(self._loop, process), _RENEWAL_TIMEOUT)
-        except TimeoutError:
-            failure = Failed(f"no result within {_RENEWAL_TIMEOUT:.0f} s")
-        finally:
-            if process.poll() is None:
-                process.kill()
-                process.wait()
+            await run_job(self._socket, "renew", timeout=_RENEWAL_TIMEOUT)
+        except ClientError as error:
+            failure = error
         # A lack of quorum or of disks is reported anyway, and is often over in a second.
         if failure is not None and (failure.temporary or isinstance(failure, OutcomeUnknown)):
             self._renew_at = min(self._renew_at, self._loop.time() + RENEWAL_DELAY)
@@ -198,37 +183,3 @@ class PeriodicTasks:
             self._log.warning(f"certificates: renewal failed: {problem}")
             # Retry soon, because a removed node may have the keys of the current certificates.
             self._renew_at = min(self._renew_at, self._loop.time() + RETRY_INTERVAL)
-
-
-def _start(command: list[str]) -> subprocess.Popen[bytes]:
-    """Start a process. Called on a separate thread, because forking a large process takes time."""
-    return start_child(
-        command,
-        env=module_environment(),
-        trusted=True,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-    )
-
-
-def _set(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
-
-
-async def _wait(loop: asyncio.AbstractEventLoop, process: subprocess.Popen[bytes]) -> ClientError | None:
-    """Wait for a process and return its error, or None if it was successful."""
-    descriptor = kernel.open_process(process.pid)
-    ended: asyncio.Future[None] = loop.create_future()
-    loop.add_reader(descriptor, _set, ended)
-    try:
-        await ended
-    finally:
-        loop.remove_reader(descriptor)
-        os.close(descriptor)
-    answer, errors = process.communicate()  # a line each, which fits into a pipe's buffer
-    if not process.returncode:
-        return None
-    with contextlib.suppress(ValueError, TypeError, LookupError):
-        return from_wire(json.loads(answer)["error"])
-    return Failed(errors[-1000:].decode("utf-8", "replace").strip() or f"exit status {process.returncode}")

@@ -14,10 +14,10 @@ from cfs.tree.digest import make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
 from cfs.tree.guests import parse_guest_path
 from cfs.tree.tree import Tree
-from clusterd.admin import ssh_keys
 from clusterd.admin.backup.archive import ArbiterAccount, Backup
 from clusterd.client import Failed
 from clusterd.config import held_guests
+from clusterd.jobs import ssh_keys
 from clusterd.paths import (
     AUTHORITY,
     AUTHORITY_KEY,

@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from clusterd.admin import arbiter_enrollment, corosync_certificates, quorum_device
+from clusterd.admin import corosync_certificates, quorum_device
 from clusterd.admin.importing import programs
 from clusterd.admin.importing.findings import Findings
 from clusterd.admin.importing.programs import QDEVICE
@@ -17,6 +17,7 @@ from clusterd.config import device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig
 from clusterd.host.waiting import wait_until
+from clusterd.jobs import arbiter_enrollment, arbiter_key
 from clusterd.state.node_paths import NodePaths
 from quorum.device.credentials import PATH, DeviceCredentials
 from quorum.device.options import DeviceOptions
@@ -125,7 +126,7 @@ def check_way_back(client: Client, config: ClusterConfig, text: bytes) -> None:
     text: the configuration for corosync.
     """
     try:
-        present, _ = quorum_device.read_credentials(client)
+        present, _ = arbiter_key.read_credentials(client)
     except (Failed, NoQuorum):  # the tree is not readable without other nodes; `confirm_vote` reports a lost vote
         return
     if present is None or config.device is None:

@@ -11,7 +11,7 @@ from typing import Any
 from cfs.limits import Limits
 from cfs.tree.entries import StateImage
 from clusterd import __version__
-from clusterd.admin import audit, create
+from clusterd.admin import audit
 from clusterd.admin.backup import new_host
 from clusterd.admin.importing import host_checks, old_config, old_device, pmxcfs_database, programs
 from clusterd.admin.importing.findings import Findings
@@ -21,7 +21,7 @@ from clusterd.admin.importing.programs import COROSYNC, LOCAL_MANAGER, PACEMAKER
 from clusterd.admin.processes import replaced_units, service
 from clusterd.client import Client, Conflict, Failed, NoQuorum
 from clusterd.config import authkey
-from clusterd.jobs import certificate_renewal
+from clusterd.jobs import certificate_renewal, renewal
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
 from transport.ids import NodeId
@@ -174,7 +174,7 @@ class ToClusterd(HostChangeover):
     def finish(self) -> None:
         with Client(self.place.socket, name="clusterctl") as client:
             name = client.status()["node"]["name"]
-            create.make_node_directories(client, name)
+            renewal.make_node_directories(client, name)
             for reason in certificate_renewal.renew_certificates(client):
                 self.report(f"created {reason}")
             if self.interrupted or self._last is None:

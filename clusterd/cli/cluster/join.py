@@ -310,8 +310,8 @@ def _trust(context: CommandContext, address: str, known: str, secret: str) -> Tr
 
 
 def certificates(context: CommandContext) -> int:
-    from clusterd.admin import authority_clients, create, quorum_device, ssh_keys
-    from clusterd.jobs import certificate_renewal
+    from clusterd.admin import authority_clients
+    from clusterd.jobs import renewal
 
     dry_run, warnings = bool(context["dry-run"]), list[str]()
     if context["ssh"]:
@@ -320,15 +320,7 @@ def certificates(context: CommandContext) -> int:
         check_may_change(client)
         if context["new-authority"]:
             warnings += authority_clients.find_affected(client)
-        if not dry_run:
-            create.make_node_directories(client, client.status()["node"]["name"])
-        made = certificate_renewal.renew_certificates(
-            client, bool(context["force"]), bool(context["new-authority"]), dry_run
-        )
-        if removed := ssh_keys.forget_removed_nodes(client, dry_run):
-            made = [*made, f"lists of SSH keys without {', '.join(removed)}"]
-        if key := quorum_device.renew_key(client, dry_run):  # last, because the arbiter may be unreachable
-            made = [*made, key]
+        made = renewal.renew_all(client, bool(context["force"]), bool(context["new-authority"]), dry_run)
         if context["ssh"]:
             from clusterd.admin import ssh_host
 

@@ -10,6 +10,7 @@ from clusterd.cli.context import CommandContext
 from clusterd.cli.output import printable
 from clusterd.cli.steps import Steps, check_may_change, confirm, prompt_secret, read_secret
 from clusterd.client import Client, UsageError
+from clusterd.jobs import arbiter_key
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -86,10 +87,9 @@ def _signed_by_hand(
     context: CommandContext, client: Client, config: ClusterConfig, arbiter: Arbiter
 ) -> DeviceCredentials | None:
     """Return the credentials for a corosync-qnetd, or None if the user must first have a request signed."""
-    from clusterd.admin import quorum_device
     from clusterd.cli.cluster.corosync_arbiter import corosync_credentials
 
-    present, _ = quorum_device.read_credentials(client)
+    present, _ = arbiter_key.read_credentials(client)
     current = config.device is not None and (config.device.host, config.device.port) == (arbiter.host, arbiter.port)
     return corosync_credentials(context, config.cluster_name, arbiter, present if current else None)
 

@@ -89,9 +89,9 @@ def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, fl
     """
     import datetime as dt
 
-    from clusterd.admin import arbiter_enrollment
-    from clusterd.admin.quorum_device import read_credentials
     from clusterd.auth import certificates
+    from clusterd.jobs import arbiter_enrollment
+    from clusterd.jobs.arbiter_key import read_credentials
 
     assert facts.status is not None
     with facts.client() as client:

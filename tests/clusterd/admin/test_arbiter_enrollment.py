@@ -9,10 +9,10 @@ from contextlib import suppress
 
 import pytest
 
-from clusterd.admin import arbiter_enrollment
-from clusterd.admin.arbiter_enrollment import check_token, confirm, enroll, is_enrolled, measure_clock
 from clusterd.auth import certificates
 from clusterd.client import Denied, Failed, UsageError
+from clusterd.jobs import arbiter_enrollment
+from clusterd.jobs.arbiter_enrollment import check_token, confirm, enroll, is_enrolled, measure_clock
 from quorum.device.credentials import DeviceCredentials
 from tests.clusterd.qnetd.conftest import RunningArbiter, arbiter, connect
 

@@ -12,8 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.control.codes import EXIT_STATUS
-from clusterd.daemon import periodic
+from clusterd.daemon import job_runner, periodic
 from clusterd.host import interfaces
 from tests.clusterd.daemon.priority import ORDINARY, realtime_priority
 from tests.harness.waiting import wait_until_async
@@ -97,12 +96,12 @@ async def test_a_failed_renewal_is_repeated_soon(monkeypatch: pytest.MonkeyPatch
 
     def fails(command: list[str]) -> subprocess.Popen[bytes]:
         tries.append(command)
-        return subprocess.Popen(["false"], stderr=subprocess.PIPE)
+        return subprocess.Popen(["false"], stdout=subprocess.PIPE)
 
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
     monkeypatch.setattr(periodic, "RETRY_INTERVAL", 0.001)
-    monkeypatch.setattr(periodic, "_start", fails)
+    monkeypatch.setattr(job_runner, "_start", fails)
     seen = started([], certificates=True)
     try:
         await wait_until_async(lambda: len(tries) > 1)
@@ -113,16 +112,13 @@ async def test_a_failed_renewal_is_repeated_soon(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize(("code", "details"), [("NO_QUORUM", {}), ("OUTCOME_UNKNOWN", {}), ("LIMIT", {"errno": "EIO"})])
 async def test_a_renewal_waits_for_quorum_and_disks(monkeypatch: pytest.MonkeyPatch, code: str, details: Any):
     """A failover takes a second. Its failed renewal must not be shown as a problem of the certificates afterwards."""
-    results, line = (
-        iter([EXIT_STATUS[code]] * 2 + [0]),
-        json.dumps({"error": {"code": code, "message": "x", **details}}),
-    )
+    results = iter([json.dumps({"error": {"code": code, "message": "x", **details}})] * 2 + ["{}"])
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
     monkeypatch.setattr(
-        periodic,
+        job_runner,
         "_start",
-        lambda _: subprocess.Popen(["sh", "-c", f'echo "$0"; exit {next(results)}', line], stdout=subprocess.PIPE),
+        lambda _: subprocess.Popen(["sh", "-c", 'echo "$0"', next(results)], stdout=subprocess.PIPE),
     )
     reports: list[Any] = []
     seen = started([], certificates=True)
@@ -140,7 +136,7 @@ async def test_the_reason_of_a_failed_renewal_is_reported_without_advice(monkeyp
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
     command = ["sh", "-c", 'echo "$0"; exit 1', line]
-    monkeypatch.setattr(periodic, "_start", lambda _: subprocess.Popen(command, stdout=subprocess.PIPE))
+    monkeypatch.setattr(job_runner, "_start", lambda _: subprocess.Popen(command, stdout=subprocess.PIPE))
     seen = started([], certificates=True, reports=(reports := {}))
     try:
         await wait_until_async(lambda: "certificates" in reports)
@@ -155,7 +151,7 @@ async def test_a_joining_host_gets_no_certificate(monkeypatch: pytest.MonkeyPatc
     asked: list[str] = []
     monkeypatch.setattr(periodic, "CHECK_INTERVAL", 0.001)
     monkeypatch.setattr(periodic, "RENEWAL_DELAY", 0.001)
-    monkeypatch.setattr(periodic, "_start", lambda command: asked.append("made") or subprocess.Popen(["true"]))
+    monkeypatch.setattr(job_runner, "_start", lambda command: asked.append("made") or subprocess.Popen(["true"]))
     seen = started(said := [], certificates=True, joining=True)
     await wait_until_async(lambda: said)
     await asyncio.sleep(0.02)
@@ -166,4 +162,4 @@ async def test_a_joining_host_gets_no_certificate(monkeypatch: pytest.MonkeyPatc
 def test_certificates_are_renewed_with_ordinary_priority():
     """A program that creates keys at real-time priority would delay everything else on the host."""
     with realtime_priority():
-        assert periodic._start(ORDINARY).wait() == 0
+        assert job_runner._start(ORDINARY).wait() == 0

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin.arbiter_enrollment import _context, _start_tls
 from clusterd.host.local_arbiter import ask
+from clusterd.jobs.arbiter_enrollment import _context, _start_tls
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from tests.harness.processes import start_process
 from tests.harness.waiting import wait_until

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin.arbiter_enrollment import enroll
 from clusterd.client import ClientError, Denied, NotFound
 from clusterd.health.arbiter_text import render
+from clusterd.jobs.arbiter_enrollment import enroll
 from clusterd.qnetd.connection import MAX_UNSENT
 from clusterd.qnetd.limits import MAX_STRANGERS
 from quorum.device.frames import encode_frame

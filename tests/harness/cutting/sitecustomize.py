@@ -25,7 +25,7 @@ STEPS = (
     ("clusterd.admin.processes.service", None, "stop"),
     ("clusterd.admin.processes.service", None, "start"),
     ("clusterd.admin.config_edit", None, "change_config"),
-    ("clusterd.admin.create", None, "make_node_directories"),
+    ("clusterd.jobs.renewal", None, "make_node_directories"),
     ("clusterd.admin.backup.new_host", None, "write_store"),
     ("clusterd.admin.importing.progress", None, "write"),
     ("clusterd.admin.importing.programs", None, "stop"),

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin.arbiter_enrollment import _receive, enroll
+from clusterd.jobs.arbiter_enrollment import _receive, enroll
 from quorum.device.credentials import DeviceCredentials
 from quorum.device.types import Algorithm, TieBreaker
 from quorum.device.wire import ListedNode, ListType, Message, MessageKind, encode
@@ -85,7 +85,7 @@ def test_the_installed_service(tmp_path: Path) -> None:
             assert "clusterd-qnetd is running" in install(host).stdout
             install(host)  # a second time changes nothing
             token = host.run("/usr/local/bin/clusterd-qnetd", "invite").stdout.split()[0]
-            enrolled = "from clusterd.admin.arbiter_enrollment import enroll; import sys\n"
+            enrolled = "from clusterd.jobs.arbiter_enrollment import enroll; import sys\n"
             enrolled += "enroll('10.100.0.1', 5403, 'prod', sys.stdin.read(), frozenset())"
             host.run(str(ROOT / ".venv/bin/python"), "-c", enrolled, stdin=token)
             assert host.run("ps", "-o", "user:20=", "-C", "clusterd-qnetd").stdout.split() == ["clusterd-qnetd"]

@@ -31,7 +31,7 @@ INTRUDER = """
 import sys
 from pathlib import Path
 from clusterd.client import ClientError
-from clusterd.admin.arbiter_enrollment import connect
+from clusterd.jobs.arbiter_enrollment import connect
 from quorum.device.credentials import DeviceCredentials
 from quorum.device.types import Algorithm, TieBreaker
 from quorum.device.wire import MessageKind, Message, encode

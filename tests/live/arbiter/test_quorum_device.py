@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from clusterd.admin.arbiter_enrollment import enroll
+from clusterd.jobs.arbiter_enrollment import enroll
 from quorum.device.credentials import PATH
 from tests.clusterd.qnetd.conftest import RunningArbiter, arbiter
 from tests.harness.cluster import Cluster

@@ -15,7 +15,7 @@ import pytest
 
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import FILE, StateImage
-from clusterd.admin import arbiter_enrollment, create
+from clusterd.admin import create
 from clusterd.admin.backup import new_host
 from clusterd.admin.importing import (
     channel,
@@ -37,6 +37,7 @@ from clusterd.cli.cluster import damaged_files, migration
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Failed, OutcomeUnknown, Timeout
 from clusterd.host import resolver
+from clusterd.jobs import arbiter_enrollment
 from clusterd.state import last_config
 from tests.clusterd.admin.importing.old_host import KEYS, OldHost, Steps, describe
 from transport.checksum import append_checksum
@@ -377,7 +378,7 @@ def test_a_device_without_tls_needs_no_certificate_on_the_way_back(
 ) -> None:
     run_device(host)
     configure(b"host:", b"tls: %s\nhost:" % tls.encode())
-    monkeypatch.setattr(old_device.quorum_device, "read_credentials", lambda client: (MagicMock(), 1))
+    monkeypatch.setattr(old_device.arbiter_key, "read_credentials", lambda client: (MagicMock(), 1))
     monkeypatch.setattr(arbiter_enrollment, "requires_tls", lambda *arguments: required)
     with contextlib.nullcontext() if usable else pytest.raises(Conflict):
         old_device.check_way_back(MagicMock(), prepare(host)[1].config, old_config.CONFIG.read_bytes())

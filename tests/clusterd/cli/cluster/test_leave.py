@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import leave, quorum_device
+from clusterd.admin import leave
 from clusterd.auth import totp
 from clusterd.client import Client, Failed, NotFound
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
 from clusterd.host import disk_probe
-from clusterd.jobs import certificate_renewal
+from clusterd.jobs import arbiter_key, certificate_renewal
 from clusterd.paths import AUTHORITY, AUTHORITY_KEY, AUTHORIZED_KEYS, JOIN_TOKENS, RENAMING, SESSION_SALT
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.cli.conftest import Ctl
@@ -253,7 +253,7 @@ def test_join_tokens_and_ssh_keys_go_although_other_keys_cannot_be_replaced(
         raise Failed("not now")
 
     monkeypatch.setattr(certificate_renewal, "renew_certificates", fails)
-    monkeypatch.setattr(quorum_device, "renew_key", fails)
+    monkeypatch.setattr(arbiter_key, "renew_key", fails)
     with Client(without_n3.path) as client:
         plant(client, f"{JOIN_TOKENS}/old", b"{}")
         plant(client, RENAMING, b"n3 n1")

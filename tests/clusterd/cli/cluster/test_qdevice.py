@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cfs.limits import DEVICE_LEVEL
-from clusterd.admin import arbiter_enrollment, quorum_device
+from clusterd.admin import quorum_device
 from clusterd.admin.undo import guard
 from clusterd.auth import certificates
 from clusterd.client import Client, Denied, Failed
@@ -19,6 +19,7 @@ from clusterd.config import device_section
 from clusterd.config.version import equal_except_version
 from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
 from clusterd.control.errors import ConfigRefused
+from clusterd.jobs import arbiter_enrollment, arbiter_key
 from quorum.device.credentials import PATH, DeviceCredentials
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
@@ -114,14 +115,14 @@ def test_a_simultaneous_setup_is_not_undone(
     ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch, host: str
 ) -> None:
     """Of two commands on different nodes, the later one fails, and the arbiter of the other one stays."""
-    write = quorum_device._write_credentials
+    write = quorum_device.write_credentials
 
     def write_after_another_command(*arguments: Any) -> None:
-        monkeypatch.setattr(quorum_device, "_write_credentials", write)
+        monkeypatch.setattr(quorum_device, "write_credentials", write)
         assert ctl("qdevice", "setup", host, "--token-file", "-", stdin=TOKEN.encode()).status == 0
         write(*arguments)
 
-    monkeypatch.setattr(quorum_device, "_write_credentials", write_after_another_command)
+    monkeypatch.setattr(quorum_device, "write_credentials", write_after_another_command)
     assert (
         "another command has just changed"
         in ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).err
@@ -422,7 +423,7 @@ def test_a_removed_nodes_key_is_replaced(ctl: Ctl, arbiter: ServedNode, monkeypa
     """`delnode` replaces the key for the arbiter. Without an answer of the arbiter, clusterd repeats this later."""
     assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     before = arbiter.backend.tree[PATH]["data"]
-    monkeypatch.setattr(quorum_device, "node_keys", lambda _: frozenset({b"\x02" * 32}))
+    monkeypatch.setattr(arbiter_key, "node_keys", lambda _: frozenset({b"\x02" * 32}))
     made = ctl("updatecerts").out
     assert "created a new key for the arbiter, because a removed node had the previous one" in made
     assert arbiter.backend.tree[PATH]["data"] != before

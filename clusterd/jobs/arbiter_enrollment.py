@@ -13,9 +13,9 @@ import ssl
 import time
 from collections.abc import Iterator
 
-from clusterd.admin.https_client import connection_error, open_connection
 from clusterd.auth import certificates, tokens
 from clusterd.client import ClientError, Denied, Failed, UsageError
+from clusterd.host.connecting import connection_error, open_connection
 from clusterd.host.tls import WRONG_TIME, client_context
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from quorum.device.frames import FrameSplitter

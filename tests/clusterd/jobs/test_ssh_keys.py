@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from clusterd.admin import ssh_keys
-from clusterd.admin.ssh_keys import NodeKeys, add_keys, remove_keys
 from clusterd.client import Client
+from clusterd.jobs import ssh_keys
+from clusterd.jobs.ssh_keys import NodeKeys, add_keys, remove_keys
 from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS
 from tests.clusterd.conftest import ServedNode
 

@@ -1,0 +1,67 @@
+"""Runs the jobs of clusterd/jobs/, each in a process without the daemon's capabilities and priority.
+
+Jobs create keys, connect to other hosts or load a whole store. The daemon can spare neither the time nor the memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+from functools import partial
+from typing import Any
+
+from clusterd.control.client_errors import Failed, LimitExceeded, Timeout, from_wire
+from clusterd.host.children import start_child
+from clusterd.host.own_thread import run_in_own_thread
+from clusterd.host.program import module_command, module_environment
+
+MAX_OUTPUT = 4 << 20
+"""Maximum number of bytes that a job may print."""
+
+
+class Crashed(Failed):
+    """A job that could not start, or has ended without a result. The message is the end of its output."""
+
+
+async def run_job(socket: str, name: str, *arguments: str, timeout: float) -> dict[str, Any]:
+    """Run a job of clusterd/jobs/__main__.py and return its result. It is killed if the caller is cancelled.
+
+    socket:  path of this daemon's local socket.
+    timeout: in seconds.
+    Raises the job's own ClientError, Crashed, Timeout, and LimitExceeded if it prints more than MAX_OUTPUT.
+    """
+    try:
+        process = await run_in_own_thread(partial(_start, [*module_command("clusterd.jobs"), socket, name, *arguments]))
+    except OSError as error:
+        raise Crashed(f"cannot start a process: {error}") from None
+    try:
+        return await asyncio.wait_for(run_in_own_thread(partial(_read_result, process)), timeout)
+    except TimeoutError:
+        raise Timeout(f"no result within {timeout:.0f} s") from None
+    finally:
+        process.kill()
+
+
+def _start(command: list[str]) -> subprocess.Popen[bytes]:
+    """Start a process. Called on a separate thread, because forking a large process takes time."""
+    return start_child(
+        command, env=module_environment(), trusted=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    )
+
+
+def _read_result(process: subprocess.Popen[bytes]) -> dict[str, Any]:
+    """Wait for a job, and return the object in the last line of its output. Warnings may precede it. Blocks."""
+    assert process.stdout is not None
+    with process:
+        output = process.stdout.read(MAX_OUTPUT + 1)
+        if len(output) > MAX_OUTPUT:
+            process.kill()
+            raise LimitExceeded(f"the result is larger than {MAX_OUTPUT >> 20} MiB")
+    try:
+        result = dict(json.loads(output.rstrip().rpartition(b"\n")[2]))
+    except (ValueError, TypeError):
+        raise Crashed(output[-1000:].decode(errors="replace").strip() or f"exit status {process.returncode}") from None
+    if "error" in result:
+        raise from_wire(result["error"])
+    return result

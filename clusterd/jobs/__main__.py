@@ -1,0 +1,34 @@
+"""Runs one job for the daemon (clusterd/daemon/job_runner.py): python -m clusterd.jobs SOCKET JOB [ARGUMENT...]
+
+Prints the result as one line of JSON, or {"error": ...}. A daemon may start the jobs of a later version after an
+update, so names and arguments must stay.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from clusterd.client import Client, ClientError
+from clusterd.jobs import renewal
+
+JOBS: dict[str, Callable[..., dict[str, Any]]] = {
+    "renew": lambda client: {"made": renewal.renew_all(client)},
+}
+
+
+def main(socket: str, job: str, *arguments: str) -> int:
+    """Run a job and return the exit status."""
+    try:
+        with Client(socket, name=f"clusterd {job}") as client:
+            print(json.dumps(JOBS[job](client, *arguments)))
+    except ClientError as error:
+        print(json.dumps({"error": error.as_dict()}))
+        return error.exit_status
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
