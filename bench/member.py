@@ -30,6 +30,7 @@ from unittest import mock
 
 from bench import channel
 from bench.scale import meter
+from bench.stack_sampler import SamplingWatch
 from clusterd import __main__ as clusterd_main
 from clusterd.daemon.daemon import Daemon
 from clusterd.node.events import NodeEvent
@@ -296,5 +297,8 @@ class MeasuredDaemon(Daemon):
 
 
 if __name__ == "__main__":
-    with mock.patch("clusterd.daemon.daemon.Daemon", MeasuredDaemon):
+    with (
+        mock.patch("clusterd.daemon.daemon.Daemon", MeasuredDaemon),
+        mock.patch("clusterd.host.loop_watch.watch.LoopWatch", SamplingWatch),
+    ):
         sys.exit(clusterd_main.main())

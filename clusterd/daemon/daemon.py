@@ -360,8 +360,6 @@ class Daemon:
         finally:
             await self._shut_down()
         if self._removed and self._unfinished_join.pending and self._unfinished_join.restore():
-            # The loop watch's timer would survive exec and kill the new process.
-            signal.setitimer(signal.ITIMER_REAL, 0)
             os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
         return 0
 

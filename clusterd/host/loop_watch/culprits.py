@@ -1,11 +1,11 @@
-"""Identifies the code that blocked the loop, from stacks captured while it ran, and keeps bounded statistics."""
+"""Identifies the code that blocked the loop, and keeps bounded statistics."""
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import threading
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType, FrameType
@@ -26,7 +26,7 @@ _OURS = tuple(f"{_ROOT}{package}/" for package in ("clusterd", "cfs", "quorum", 
 class Culprit:
     """A function that blocked the loop. All durations are in seconds.
 
-    where:    the line that was running, and its callers.
+    where:    the callback or the task, or the line that was running and its callers.
     times:    number of times the function blocked the loop.
     computed: the part of `total` during which the loop's thread was running on a CPU.
     """
@@ -91,17 +91,6 @@ def stack_of(frame: FrameType | None, until: CodeType | None) -> Stack:
     return tuple(reversed(found))
 
 
-def common_stack(stacks: Sequence[Stack]) -> Stack:
-    """Return the outer frames that most stacks of a call share. The last one is the slow function, not a helper."""
-    depth, left = 0, list(stacks)
-    while True:
-        deeper = Counter(stack[depth][0] for stack in left if len(stack) > depth)
-        if not deeper or (most := deeper.most_common(1)[0])[1] * 2 <= len(stacks):
-            return left[0][: max(depth, 1)]
-        left = [stack for stack in left if len(stack) > depth and stack[depth][0] is most[0]]
-        depth += 1
-
-
 def describe_stack(stack: Stack) -> tuple[object, str]:
     """Return a key that identifies the responsible function, and the stack as text."""
     ours = [code for code, _ in stack if code.co_filename.startswith(_OURS)]
@@ -109,8 +98,10 @@ def describe_stack(stack: Stack) -> tuple[object, str]:
 
 
 def describe_callback(callback: Callable[..., Any]) -> tuple[object, str]:
-    """Return the key and text for a callback that ended before a stack could be captured."""
-    name = getattr(callback, "__qualname__", type(callback).__qualname__)
+    """Return the key and text for a callback. A step of a task has the name of the task's coroutine."""
+    owner = getattr(callback, "__self__", None)
+    named = owner.get_coro() if isinstance(owner, asyncio.Task) else callback
+    name = getattr(named, "__qualname__", type(named).__qualname__)
     return name, name
 
 

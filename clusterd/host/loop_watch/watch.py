@@ -1,11 +1,7 @@
-"""Finds callbacks that block the event loop for more than 2 ms, and counts the lines that were running.
+"""Finds and counts the callbacks that block the event loop for more than 2 ms.
 
-The loop runs every callback through LoopWatch.run (clusterd/host/loop_watch/loop.py). A kernel timer runs during
-each callback. If it expires, Python calls the signal handler in the blocked thread, and the handler captures the stack.
-This costs nothing while the loop is idle, and needs no second thread.
-
-Setting the timer requires a system call, which takes about 2 us. If callbacks follow in quick succession, the timer is
-set only once per millisecond. In that case, the timer may expire early, and is set again for the remaining time.
+The loop runs every callback through LoopWatch.run (clusterd/host/loop_watch/loop.py). The watch names the callback or
+the task; the benchmark also finds the line (bench/stack_sampler.py).
 
 A slow callback is not necessarily at fault, because the machine may have been running other programs. Time in which
 this process did not run (clusterd/host/loop_watch/thread.py) is counted separately and not attributed to any function.
@@ -22,14 +18,10 @@ from typing import Any, TypeVar
 from clusterd.control.responses.status import LoopInfo
 from clusterd.host.loop_watch.culprits import (
     Culprits,
-    Stack,
     busy_threads,
-    common_stack,
     describe_callback,
     describe_collector,
-    describe_stack,
     describe_thread,
-    stack_of,
 )
 from clusterd.host.loop_watch.garbage import CollectorPauses
 from clusterd.host.loop_watch.thread import Sample, ThreadClock
@@ -39,47 +31,27 @@ _Result = TypeVar("_Result")
 
 LIMIT = 0.002
 """Duration, in seconds, above which a callback counts as blocking the loop."""
-_FRESH = 0.001  # seconds for which a running timer also serves the next callbacks
-_SOON = 0.0001  # a timer that expires early by less than this is on time
-_ROW = 16  # after this many callbacks with less than _FRESH between them, the timer keeps running
-_PAUSE_COST = 4  # a longer pause counts as this many callbacks fewer, because the running timer may wake the loop
-_MAX_STACKS = 16  # per callback; the interval grows by half each time, so these cover 0.9 s
+_SAMPLE_AGE = 0.001  # seconds after which the thread's counters are read again
 _SHOWN = 8  # number of functions reported in the status
 
 
-def _set_timer(seconds: float) -> None:
-    signal.setitimer(signal.ITIMER_REAL, seconds)
-
-
 class LoopWatch:
-    """Watches the main thread's loop, because Python handles signals only in that thread. Inactive until `start`.
-
-    set_timer: schedules a call to `on_timer` after the given number of seconds; 0 cancels the call.
-    """
+    """Watches the main thread's loop, because Python handles signals only in that thread. Inactive until `start`."""
 
     def __init__(
-        self,
-        log: Log,
-        set_timer: Callable[[float], None] = _set_timer,
-        clock: Callable[[], float] = time.monotonic,
-        thread: ThreadClock | None = None,
+        self, log: Log, clock: Callable[[], float] = time.monotonic, thread: ThreadClock | None = None
     ) -> None:
         self._log = log
-        self._set_timer = set_timer
         self._clock = clock
         self._thread = thread or ThreadClock()
         self._watching = False
         self._began = 0.0  # start of the running callback; 0 if none is running
         self._ended = 0.0  # end of the last callback
-        self._fresh_until = 0.0  # the timer need not be set before this time
-        self._row = 0  # current number of callbacks in quick succession
         self._before: Sample = self._thread.sample()  # taken at the end of an earlier callback
         self._since = 0  # callbacks started since that sample
         self._old_at = 0.0  # time at which that sample must be replaced
         self._at_begin = self._before
         self._continued = 0.0  # time of the last SIGCONT
-        self._stacks: list[Stack] = []
-        self._others: list[Stack] = []  # stacks of other threads, captured if the signal was late
         self._culprits = Culprits()
         self._garbage = CollectorPauses(clock)
         self._held, self._held_for, self._held_longest = 0, 0.0, 0.0
@@ -87,36 +59,29 @@ class LoopWatch:
         self._late, self._latest = 0, 0.0
 
     def start(self, on_work: Callable[[float], None] = lambda seconds: None) -> None:
-        """Start watching. Uses SIGALRM and SIGCONT.
+        """Start watching. Uses SIGCONT.
 
         on_work: called with the duration of each callback.
         """
         self._on_work = on_work
-        for number, handler in ((signal.SIGALRM, self.on_timer), (signal.SIGCONT, self._on_continue)):
-            signal.signal(number, handler)
-            signal.siginterrupt(number, False)
+        signal.signal(signal.SIGCONT, self._on_continue)
+        signal.siginterrupt(signal.SIGCONT, False)
         self._garbage.start()
         self._at_begin = self._thread.sample()
         self._watching = True
 
     def stop(self) -> None:
-        """Stop watching. No further signals arrive."""
+        """Stop watching."""
         if self._watching:
             self._watching = False
-            self._set_timer(0)
             self._garbage.stop()
 
     def run(self, callback: Callable[..., _Result], *arguments: Any) -> _Result:
         """Run a callback and measure its duration."""
         if self._began or not self._watching:  # a nested call is part of the outer one
             return callback(*arguments)
-        began = self._clock()
-        self._row = min(self._row + 1, 2 * _ROW) if began - self._ended < _FRESH else max(0, self._row - _PAUSE_COST)
+        self._began = began = self._clock()
         self._since += 1
-        if began >= self._fresh_until:
-            self._set_timer(LIMIT)
-            self._fresh_until = began + _FRESH
-        self._began = began
         try:
             return callback(*arguments)
         finally:
@@ -125,37 +90,14 @@ class LoopWatch:
             if ended - began > LIMIT:
                 self._on_long_callback(callback, began, ended - began)
             self._on_work(ended - began)
-            if self._row < _ROW:
-                self._set_timer(0)
-                self._fresh_until = 0.0
             if ended >= self._old_at:
-                self._before, self._since, self._old_at = self._thread.sample(), 0, ended + _FRESH
-
-    def on_timer(self, _signal: int = 0, frame: FrameType | None = None) -> None:
-        """Capture the stack if a callback has been running for too long."""
-        if not self._began:
-            self._fresh_until = 0.0
-            return
-        so_far = self._clock() - self._began
-        if so_far < LIMIT - _SOON:
-            self._set_timer(LIMIT - so_far)
-            return
-        if so_far > LIMIT * 1.5 and not self._stacks:  # the signal was delayed by the interpreter lock or a system call
-            self._others = busy_threads()
-        stack = stack_of(frame, LoopWatch.run.__code__)
-        if stack:
-            self._stacks.append(stack)
-        if len(self._stacks) < _MAX_STACKS:
-            self._set_timer(so_far / 2)
+                self._before, self._since, self._old_at = self._thread.sample(), 0, ended + _SAMPLE_AGE
 
     def _on_continue(self, _signal: int, _frame: FrameType | None) -> None:
         self._continued = self._clock()
 
     def _on_long_callback(self, callback: Callable[..., Any], began: float, took: float) -> None:
         """Determine whether a slow callback blocked the loop, or whether this process was not running."""
-        self._fresh_until = 0.0
-        stacks, self._stacks = self._stacks, []
-        others, self._others = self._others, []
         did = self._thread.usage_since(self._before)
         # The loop sleeps at most once before each callback. If the thread was not scheduled more often than that, it
         # did not sleep in a callback, and a hypervisor took the missing time.
@@ -167,11 +109,13 @@ class LoopWatch:
         start, pause, generation = self._garbage.last
         if start >= began and pause > held / 2:
             culprit = describe_collector(generation)
-        elif others and did.ran < held / 2:
-            culprit = describe_thread(others[0])
         else:
-            culprit = describe_stack(common_stack(stacks)) if stacks else describe_callback(callback)
+            culprit = self._find_culprit(callback, computing=did.ran >= held / 2)
         self._blame(*culprit, held, min(held, did.ran))
+
+    def _find_culprit(self, callback: Callable[..., Any], computing: bool) -> tuple[object, str]:
+        """Return the key and text for a slow callback. computing: False if it slept for most of the time."""
+        return describe_callback(callback)
 
     def on_late_timer(self, seconds: float) -> None:
         """Record that the ring's timer was `seconds` late. Called from that timer's callback.

@@ -31,7 +31,7 @@ def test_a_blocked_loop_reports_the_function(lab: Callable[..., Cluster], tmp_pa
     finally:
         daemon.terminate()
         status = daemon.wait(20)
-    [culprit] = [one for one in loop["culprits"] if one["where"].startswith("slow_on_purpose (")]
+    [culprit] = [one for one in loop["culprits"] if one["where"] == "slow_on_purpose"]
     assert culprit["times"] == 3 and culprit["longest_s"] >= 0.029
     assert loop["held"] >= 3 and loop["held_longest_s"] >= 0.029
     lines = [line for line in (tmp_path / "log").read_text().splitlines() if "slow_on_purpose" in line]
