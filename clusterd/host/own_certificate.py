@@ -9,7 +9,8 @@ import ssl
 from collections.abc import Collection
 from typing import NamedTuple
 
-from clusterd.host.tls import host_names, load_certificate, presented_certificate, server_context
+from clusterd.host.certificate_fields import read_certificate
+from clusterd.host.tls import load_certificate, server_context
 
 MAX_BYTES = 64 * 1024
 """The greatest size of a chain of certificates, and of a key."""
@@ -49,20 +50,21 @@ def load_own_certificate(chain: bytes, key: bytes) -> OwnCertificate:
     context = server_context()
     try:
         load_certificate(context, chain + b"\n" + key)
-        fields = presented_certificate(context, chain)
-        start, end = (ssl.cert_time_to_seconds(fields[name]) for name in ("notBefore", "notAfter"))
+        fields = read_certificate(chain)
     except ssl.SSLError as error:
         if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             raise UnusableError("the key does not belong to the certificate") from None
-        reason = getattr(error, "verify_message", None) or (error.reason or "").lower().replace("_", " ")
+        reason = (error.reason or "").lower().replace("_", " ")
         raise UnusableError(
             f"OpenSSL refuses it: {reason}" if reason else "a file is damaged or not in PEM format"
         ) from None
-    except (ValueError, KeyError):
+    except ValueError:
         raise UnusableError("the certificate has a damaged name or date") from None
-    if not host_names(fields):
+    if not fields.for_servers:
+        raise UnusableError("the certificate is not meant for servers, so clients would refuse it")
+    if not fields.names:
         raise UnusableError("the certificate contains no host name")
-    return OwnCertificate(context, host_names(fields), start, end)
+    return OwnCertificate(context, fields.names, fields.start, fields.end)
 
 
 def covers(names: Collection[str], host: str) -> bool:

@@ -15,8 +15,9 @@ from collections.abc import Iterable
 from clusterd.auth.rate_limit import canonical_address
 from clusterd.client import AsyncClient, Failed
 from clusterd.control.responses.status import Node
+from clusterd.host.certificate_fields import read_certificate
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, covers, load_own_certificate
-from clusterd.host.tls import host_names, load_certificate, presented_certificate, server_context
+from clusterd.host.tls import load_certificate, server_context
 
 
 def report_unraisable(failure: sys.UnraisableHookArgs) -> None:
@@ -80,9 +81,9 @@ class Identity:
             # Try a new context first, because a failure would leave the current one in an inconsistent state.
             context = server_context()
             load_certificate(context, text.encode())
-            self._names = host_names(presented_certificate(context, found["certificate"].encode()))
+            self._names = read_certificate(found["certificate"].encode()).names
             load_certificate(self.context, text.encode())
-        except ssl.SSLError:
+        except (ssl.SSLError, ValueError):
             raise Failed("this node's certificate and key do not match", "run `clusterctl updatecerts`") from None
         self._text, self._cluster_context = text, context
         self.loaded.set()

@@ -17,7 +17,7 @@ from starlette.routing import Route
 from clusterd.admin.full_status import read_full_status
 from clusterd.client import AsyncClient, ClientError
 from clusterd.host import extensions
-from clusterd.host.tls import certificate_end
+from clusterd.host.certificate_fields import read_certificate
 from clusterd.paths import certificate_path
 from clusterd.web.callers import Callers
 from clusterd.web.endpoints import endpoint
@@ -64,7 +64,7 @@ async def _proxmox(_: Request, cluster: AsyncClient) -> Response:
 async def _certificate_end(cluster: AsyncClient, node: str) -> float | None:
     """Return when a node's certificate expires, or None if it has none or the files are not readable."""
     try:
-        return certificate_end((await cluster.cat(certificate_path(node)))["data"])
+        return read_certificate((await cluster.cat(certificate_path(node)))["data"]).end
     except (ClientError, ValueError):
         return None
 

@@ -12,7 +12,7 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient, ClientError, NotFound
 from clusterd.config.parser import ConfigError
 from clusterd.control.responses.status import Status
-from clusterd.host.tls import certificate_end
+from clusterd.host.certificate_fields import read_certificate
 from clusterd.paths import AUTHORITY, certificate_path, own_certificate_path
 from clusterd.web.certificate_clients import find_own, read_token_uses
 from clusterd.web.commands import Caller, Commands
@@ -67,7 +67,7 @@ async def _read_certificates(cluster: AsyncClient, status: Status) -> list[tuple
 
 async def _end_of(cluster: AsyncClient, path: str) -> float | None:
     try:
-        end = certificate_end((await cluster.cat(path))["data"])
+        end = read_certificate((await cluster.cat(path))["data"]).end
     except (NotFound, ValueError):
         return None
     return end if end > time.time() else None

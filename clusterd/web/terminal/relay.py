@@ -25,7 +25,6 @@ from websockets.exceptions import ConnectionClosed, InvalidHandshake
 
 from clusterd.client import AsyncClient, ClientError, Denied, NotFound
 from clusterd.control.responses.status import Node, Status
-from clusterd.host.tls import host_names
 from clusterd.paths import AUTHORITY
 from clusterd.web.callers import Callers, credential_of
 from clusterd.web.requests import address_of
@@ -146,7 +145,7 @@ class _NodeConnection(ClientConnection):
 
     async def handshake(self, *args: Any, **kwargs: Any) -> None:
         name, fields = self.protocol.uri.host, self.transport.get_extra_info("peercert")
-        if name not in {*host_names(fields), *(one for _, one in fields.get("subjectAltName", ()))}:
+        if not any(name in (one, one.lower()) for _, one in fields.get("subjectAltName", ())):
             raise OSError(f"the certificate is not valid for {name}")
         await super().handshake(*args, **kwargs)
 

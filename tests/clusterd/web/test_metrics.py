@@ -11,7 +11,7 @@ import pytest
 
 from clusterd.auth import certificates
 from clusterd.client import Client
-from clusterd.host.tls import certificate_end
+from clusterd.host.certificate_fields import read_certificate
 from clusterd.web.metrics.exposition import gauge, write_metrics
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers
@@ -73,7 +73,7 @@ def test_the_end_of_the_certificate(node: ServedNode):
         client.put("nodes/n1/pve-ssl.pem", pair.certificate + authority.certificate)
     (line,) = (line for line in scrape(node, "/metrics") if line.startswith("clusterd_certificate_end_seconds "))
     end = float(line.split()[1])
-    assert end == certificate_end(pair.certificate)
+    assert end == read_certificate(pair.certificate).end
     assert before.timestamp() < end < dt.datetime.now(dt.UTC).timestamp()
 
 
