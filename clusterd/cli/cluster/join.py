@@ -55,7 +55,7 @@ def info(context: CommandContext) -> int:
         "links": {str(link): one for link, one in links.items()},
     }
     member = format_member(address, port)
-    context.print_answer(answer, lambda: _instructions(invitation.encode(), context["qr"], member, fingerprint))
+    context.print_answer(answer, lambda: _instructions(invitation.encode(), member, fingerprint))
     return 0
 
 
@@ -66,10 +66,8 @@ def _check_may_invite(client: Client) -> None:
         raise Conflict("this host is not in a cluster", "run `clusterctl create NAME`; this host's files are kept")
 
 
-def _instructions(text: str, as_qr: bool, address: str, fingerprint: str) -> str:
+def _instructions(text: str, address: str, fingerprint: str) -> str:
     lines = [text, ""]
-    if as_qr:
-        lines += [format_qr(text), ""]
     lines += ["On the new host, run `clusterctl add` with this string. The command asks for the"]
     lines += ["cluster's password or a one-time token, which `clusterctl join-token` creates."]
     lines += ["", f"Address:      {address}"]

@@ -51,7 +51,6 @@ COMMANDS = (
         options=(
             Option("address", "address at which hosts reach this node; default: link 0", "ADDR"),
             Option("port", "port of clusterd-web; default: the usual one on this host", "N", convert=number(1, 65535)),
-            Option("qr", "also print a QR code"),
         ),
         notes="Prints a string with this node's address, certificate fingerprint and links. It\n"
         "contains no secrets. On the new host, run: clusterctl add STRING\n"

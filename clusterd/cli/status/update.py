@@ -13,7 +13,7 @@ from clusterd.cli.declare import command
 from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.client import Client, NotFound
-from clusterd.health import clock_report, running_version
+from clusterd.health import running_version
 from clusterd.health.running_version import RunningVersion
 from clusterd.health.verdict import cluster_state
 from clusterd.text import join_names
@@ -47,11 +47,7 @@ def status(ui: Terminal) -> int:
 
 
 def _running_versions(client: Client, status: Status) -> dict[int, RunningVersion]:
-    """Return the program of each node, as far as it is known.
-
-    Earlier versions publish only their version number.
-    """
-    clocks = {line["node"]: line["text"] for line in client.metrics(clock_report.KEY)["metrics"]}
+    """Return the program of each node, as far as it is known."""
     found = {}
     for node in status["nodes"]:
         running = None
@@ -60,8 +56,6 @@ def _running_versions(client: Client, status: Status) -> dict[int, RunningVersio
         except NotFound:
             if node["local"]:
                 running = RunningVersion(status["node"]["version"], status["time"] - status["node"]["uptime_s"])
-            elif reported := clock_report.read_reports([(0.0, clocks.get(node["name"], ""))]):
-                running = RunningVersion(reported.version)
         if running is not None:
             found[node["id"]] = running
     return found
