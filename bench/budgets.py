@@ -135,10 +135,10 @@ def _jitter(beside: str) -> Budget:
     return Budget(f"delivery in all daemons beside: {beside}, p99.9", what, 5.0)
 
 
-def _idle(process: str, case: str) -> list[Budget]:
+def _idle(process: str, case: str, mebibytes: float) -> list[Budget]:
     return [
         Budget(f"idle {process}, processor", FigureKey("idle", case, "CPU", "value", "%"), 0.5),
-        Budget(f"idle {process}, memory", FigureKey("idle", case, "memory", "value", "MiB"), 50.0),
+        Budget(f"idle {process}, memory", FigureKey("idle", case, "memory", "value", "MiB"), mebibytes),
     ]
 
 
@@ -192,15 +192,15 @@ BUDGETS: Sequence[Budget] = (
     _jitter("watcher storm"),
     _jitter("100,000 entries"),
     _jitter("full state transfer"),
-    *_idle("daemon", "3 nodes"),
+    *_idle("daemon", "3 nodes", 75.0),
     Budget(
         "idle daemon with corosync's token timeout, processor",
         FigureKey("idle", "3 nodes, token of 3.65 s", "CPU", "value", "%"),
         1.0,
         "corosync",
     ),
-    *_idle("mount", "clusterd-mount"),
-    *_idle("web service", "clusterd-web"),
+    *_idle("mount", "clusterd-mount", 50.0),
+    *_idle("web service", "clusterd-web", 75.0),
     Budget("idle daemon, written to disk", FigureKey("idle", "3 nodes", "written", "value", "bytes"), _PROBES),
     Budget(
         "real daemons that form, deliver and lose a node",

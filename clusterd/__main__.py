@@ -7,13 +7,15 @@ as FILE:LINE: MESSAGE.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import socket
 import sys
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+import click
 
 from clusterd import __version__, build
 from clusterd.config import authkey
@@ -21,8 +23,9 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import LEVELS, configure_logging, threshold
-from clusterd.host.memory import disable_pydantic_plugins, release_startup_memory
-from clusterd.state.config_files import NodeFiles, key_paths, read_config, read_keys
+from clusterd.host.memory import release_startup_memory
+from clusterd.host.service_command import HELP_OPTIONS, LEVEL_HELP, run_command, version_option
+from clusterd.state.config_files import DaemonOptions, key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
 
 if TYPE_CHECKING:
@@ -30,66 +33,53 @@ if TYPE_CHECKING:
     from transport.core import Log
 
 
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd",
-        description="Run the cluster daemon in the foreground. The daemon provides membership, quorum and the "
-        "replicated configuration store.",
-        epilog="On SIGTERM, the daemon leaves the ring and exits. On SIGHUP, it reloads the configuration on all "
-        "nodes.",
-    )
-    add = parser.add_argument
-    add(
-        "--config",
-        type=Path,
-        default=DEFAULT_CONFIG,
-        metavar="FILE",
-        help=f"configuration file (default: {DEFAULT_CONFIG})",
-    )
-    add("--key", type=Path, metavar="FILE", help="cluster key (default: authkey next to the configuration file)")
-    add(
-        "--identity",
-        type=Path,
-        metavar="FILE",
-        help="this node's private key (default: identity.key next to the cluster key)",
-    )
-    add("--state", type=Path, default=DEFAULT_STATE, metavar="DIR", help=f"state directory (default: {DEFAULT_STATE})")
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"local socket (default: {DEFAULT_SOCKET})")
-    add(
-        "--node",
-        metavar="NAME",
-        help="name or id of this node in the configuration (default: found by host name, then by address)",
-    )
-    add(
-        "--log-level",
-        choices=LEVELS,
-        metavar="L",
-        help=f"minimum log level: {', '.join(LEVELS)} (default: info)",
-    )
-    add("--lab", action="store_true", help="for test clusters: allow clients to cut links")
-    add(
-        "--local",
-        action="store_true",
-        help="for repairs: serve only this node's files, writable, without using the network",
-    )
-    add("--empty-tree", action="store_true", help="with --local: create an empty tree if the node has none")
-    add("--check", action="store_true", help="check the configuration and the key files, then exit")
-    add("--version", action="version", version=f"clusterd {_version()}")
-    return parser
-
-
 def _version() -> str:
     return f"{__version__} ({build()})"
 
 
-def main(argv: list[str] | None = None) -> int:
-    disable_pydantic_plugins()
-    parser = arguments()
-    options = parser.parse_args(argv)
+@click.command("clusterd", context_settings=HELP_OPTIONS)
+@click.option(
+    "--config",
+    type=Path,
+    default=DEFAULT_CONFIG,
+    metavar="FILE",
+    help=f"configuration file (default: {DEFAULT_CONFIG})",
+)
+@click.option("--key", type=Path, metavar="FILE", help="cluster key (default: authkey next to the configuration file)")
+@click.option(
+    "--identity",
+    type=Path,
+    metavar="FILE",
+    help="this node's private key (default: identity.key next to the cluster key)",
+)
+@click.option(
+    "--state", type=Path, default=DEFAULT_STATE, metavar="DIR", help=f"state directory (default: {DEFAULT_STATE})"
+)
+@click.option("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"local socket (default: {DEFAULT_SOCKET})")
+@click.option(
+    "--node",
+    metavar="NAME",
+    help="name or id of this node in the configuration (default: found by host name, then by address)",
+)
+@click.option("--log-level", type=click.Choice(LEVELS), metavar="L", help=LEVEL_HELP)
+@click.option("--lab", is_flag=True, help="for test clusters: allow clients to cut links")
+@click.option(
+    "--local", is_flag=True, help="for repairs: serve only this node's files, writable, without using the network"
+)
+@click.option("--empty-tree", is_flag=True, help="with --local: create an empty tree if the node has none")
+@click.option("--check", is_flag=True, help="check the configuration and the key files, then exit")
+@version_option(_version())
+def command(**given: Any) -> int:
+    """Run the cluster daemon in the foreground. The daemon provides membership, quorum and the replicated
+    configuration store.
+
+    On SIGTERM, the daemon leaves the ring and exits. On SIGHUP, it reloads the configuration on all nodes.
+    """
+    options = DaemonOptions(**given)
     if options.empty_tree and not options.local:
-        parser.error("--empty-tree requires --local; a new cluster creates its tree automatically")
+        raise click.UsageError("--empty-tree requires --local; a new cluster creates its tree automatically")
     if options.local and options.check:
-        parser.error("--check and --local cannot be combined")
+        raise click.UsageError("--check and --local cannot be combined")
     log = configure_logging(options.log_level or "info")
     try:
         if options.local:
@@ -124,7 +114,13 @@ def main(argv: list[str] | None = None) -> int:
     return serve(wiring, LoadedFiles(config, *secrets), log)
 
 
-def restore_interrupted_join(options: argparse.Namespace, log: Log) -> bool:
+def parse_options(words: list[str]) -> DaemonOptions:
+    """Return the options of a daemon that was started with these words. Unknown words are ignored."""
+    context = command.make_context("clusterd", words, ignore_unknown_options=True, allow_extra_args=True)
+    return DaemonOptions(**context.params)
+
+
+def restore_interrupted_join(options: DaemonOptions, log: Log) -> bool:
     """Restore the previous files if a join was interrupted while it was writing new ones.
 
     Return False if this host was not a node before the join, and therefore has no configuration to start with.
@@ -137,14 +133,13 @@ def restore_interrupted_join(options: argparse.Namespace, log: Log) -> bool:
     return restore_at_start(NodePaths(options.config, options.state, options.socket), log.warning)
 
 
-def repair_files(options: argparse.Namespace, log: Log) -> int:
+def repair_files(options: DaemonOptions, log: Log) -> int:
     """Restore damaged files from their copies. Return 0, or the exit code if the daemon cannot start."""
     from clusterd.state import damage
     from transport.errors import ClusterError
 
-    files = NodeFiles(options.config, options.state, options.node, options.key, options.identity)
     try:
-        found = damage.find_damage(files)
+        found = damage.find_damage(options)
     except OSError:
         return 0  # whoever needs that file reports the error
     if manual := [one for one in found if one.manual]:
@@ -156,14 +151,14 @@ def repair_files(options: argparse.Namespace, log: Log) -> int:
         print("\n".join(f"{one.text}: {one.hint()}" for one in manual), file=sys.stderr)
         return 2
     try:
-        damage.repair(files, found, lambda text: log.warning(f"state: {text}; check the disk"))
+        damage.repair(options, found, lambda text: log.warning(f"state: {text}; check the disk"))
     except (ClusterError, OSError) as error:
         log.error(f"cannot start: {found[0].text}, and cannot be restored: {error}")
         return 1
     return 0
 
 
-def run_alone(options: argparse.Namespace, log: Log) -> int:
+def run_alone(options: DaemonOptions, log: Log) -> int:
     """Run in local mode, which needs neither keys nor a valid corosync.conf, and return the exit code.
 
     Raises ConfigError if this node cannot be identified.
@@ -229,6 +224,8 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
     finally:
         watch.stop()
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

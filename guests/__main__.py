@@ -2,57 +2,55 @@
 
 from __future__ import annotations
 
-import argparse
 import os
 import sys
+from functools import partial
 from pathlib import Path
 
-from clusterd import __version__
-from clusterd.control.codes import DEFAULT_SOCKET
-from clusterd.host.log import add_level_option, configure_logging
+import click
+
+from clusterd.host.log import configure_logging
+from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
 from guests.qemu.places import Places
 
 
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-guests",
-        description="Start, move and watch the virtual machines of this node, as `clusterctl guest` requests. The "
-        "process runs in the foreground. Its guests continue to run when it exits.",
-        epilog="To use it, run on each node: systemctl enable --now clusterd-guests",
-    )
-    add = parser.add_argument
-    roles = ("service", "guard", "qemu", "power-off")
-    add(
-        "role", nargs="?", default="service", choices=roles, metavar="ROLE", help="for the systemd units of its helpers"
-    )
-    add("--name", default="", metavar="NAME", help="for the role power-off: the instance of clusterd-guest@.service")
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"clusterd's local socket (default: {DEFAULT_SOCKET})")
-    add("--lab", type=Path, metavar="DIR", help="run for the lab node in DIR, and keep all files there")
-    add_level_option(parser)
-    add("--version", action="version", version=f"clusterd-guests {__version__}")
-    return parser
+@click.command("clusterd-guests", context_settings=HELP_OPTIONS)
+@click.argument(
+    "role", type=click.Choice(["service", "guard", "qemu", "power-off"]), default="service", metavar="[ROLE]"
+)
+@click.option(
+    "--name", default="", metavar="NAME", help="for the role power-off: the instance of clusterd-guest@.service"
+)
+@socket_option
+@click.option("--lab", type=Path, metavar="DIR", help="run for the lab node in DIR, and keep all files there")
+@level_option
+@version_option()
+def command(role: str, name: str, socket_path: str, lab: Path | None, log_level: str) -> int:
+    """Start, move and watch the virtual machines of this node, as `clusterctl guest` requests. The process runs in the
+    foreground. Its guests continue to run when it exits. ROLE is for the systemd units of its helpers.
 
-
-def main(argv: list[str] | None = None) -> int:
-    """Run one role. Each imports only what it needs, so that a guest starts quickly and the guard stays small."""
-    options = arguments().parse_args(argv)
-    places = Places(options.lab)
-    if options.role in ("qemu", "power-off"):
+    To use it, run on each node: systemctl enable --now clusterd-guests
+    """
+    # Each role imports only what it needs, so that a guest starts quickly and the guard stays small.
+    places = Places(lab)
+    if role in ("qemu", "power-off"):
         from guests.qemu import starter
 
-        if options.role == "qemu":
+        if role == "qemu":
             starter.become_qemu()
-        starter.power_off(places, options.name)
+        starter.power_off(places, name)
         return 0
-    log = configure_logging(options.log_level)
-    if options.role == "guard":
+    log = configure_logging(log_level)
+    if role == "guard":
         from guests.fencing.guard import run_guard
 
-        run_guard(options.socket, places, log)
+        run_guard(socket_path, places, log)
     from guests.service.main import run_service
 
-    os._exit(run_service(options.socket, places, log))  # a thread may be waiting for a storage that hangs
+    os._exit(run_service(socket_path, places, log))  # a thread may be waiting for a storage that hangs
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

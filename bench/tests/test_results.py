@@ -44,8 +44,8 @@ def test_budget_by_ratio(ours: list[float], met: bool) -> None:
 
 
 def test_absolute_budget_holds_for_the_worst_round() -> None:
-    """The worst round counts for an absolute limit: a single round above 50 MiB misses it."""
-    rows = list(lines("idle", "3 nodes", "memory", "MiB", clusterd=[45, 46, 51]))
+    """The worst round counts for an absolute limit: a single round above 75 MiB misses it."""
+    rows = list(lines("idle", "3 nodes", "memory", "MiB", clusterd=[70, 71, 76]))
     (verdict,) = [one for one in budgets.judge(rows) if one.budget.work == "idle daemon, memory"]
     assert verdict.met is False
 

@@ -1,14 +1,16 @@
-"""`clusterctl manual`: generates the manual pages from the command tables and the daemons' argument parsers.
+"""`clusterctl manual`: generates the manual pages from the command tables and the daemons' commands.
 
 To add a page, write a function and add a row to PAGES.
 """
 
 from __future__ import annotations
 
-import argparse
+import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+
+import click
 
 from clusterd import __version__
 from clusterd.cli.command import Argument, Command, Option
@@ -110,52 +112,52 @@ def clusterctl() -> Page:
 
 
 def clusterd() -> Page:
-    from clusterd.__main__ import arguments
+    from clusterd.__main__ import command
 
     statuses = {
         "0": "stopped after leaving the ring cleanly",
         "1": "failed; see the log",
         "2": "invalid configuration; all errors are printed to standard error",
     }
-    return daemon_page("clusterd", "cluster membership, quorum and replicated files", arguments(), statuses)
+    return daemon_page("clusterd", "cluster membership, quorum and replicated files", command, statuses)
 
 
 def clusterd_mount() -> Page:
-    from clusterd.mount.__main__ import arguments
+    from clusterd.mount.__main__ import command
 
     statuses = {"0": "stopped or unmounted", "1": "failed", "2": "cannot mount at this directory"}
-    return daemon_page("clusterd-mount", "mount the cluster's files in a directory", arguments(), statuses)
+    return daemon_page("clusterd-mount", "mount the cluster's files in a directory", command, statuses)
 
 
 def clusterd_web() -> Page:
-    from clusterd.web.__main__ import arguments
+    from clusterd.web.__main__ import command
 
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line"}
-    return daemon_page("clusterd-web", "web service through which hosts join a cluster", arguments(), statuses)
+    return daemon_page("clusterd-web", "web service through which hosts join a cluster", command, statuses)
 
 
 def clusterd_firewall() -> Page:
-    from clusterd.firewall.__main__ import arguments
+    from clusterd.firewall.__main__ import command
 
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line, or no access to the firewall"}
-    return daemon_page("clusterd-firewall", "open the cluster's ports in this host's firewall", arguments(), statuses)
+    return daemon_page("clusterd-firewall", "open the cluster's ports in this host's firewall", command, statuses)
 
 
 def clusterd_compat() -> Page:
-    from clusterd.compat.listener.__main__ import arguments
+    from clusterd.compat.listener.__main__ import command
 
     statuses = {
         "0": "stopped",
         "1": "failed; see the log",
         "2": "invalid command line, or corosync or pmxcfs is running",
     }
-    return daemon_page("clusterd-compat", "let programs for corosync and pmxcfs use clusterd", arguments(), statuses)
+    return daemon_page("clusterd-compat", "let programs for corosync and pmxcfs use clusterd", command, statuses)
 
 
-def daemon_page(name: str, about: str, parser: argparse.ArgumentParser, statuses: Mapping[str, str]) -> Page:
+def daemon_page(name: str, about: str, command: click.Command, statuses: Mapping[str, str]) -> Page:
     """Return a daemon's manual page. statuses: exit status -> its meaning."""
     page = Page(name, SECTION, __version__, about)
-    _add_parser(page, parser)
+    _add_service(page, command)
     page.heading("EXIT STATUS")
     for code, meaning in statuses.items():
         page.entry(code, meaning)
@@ -164,19 +166,15 @@ def daemon_page(name: str, about: str, parser: argparse.ArgumentParser, statuses
 
 def clusterd_qnetd() -> Page:
     from clusterd.host.local_arbiter import SOCKET
-    from clusterd.qnetd.__main__ import STATE_DIRECTORY, arguments
+    from clusterd.qnetd.__main__ import STATE_DIRECTORY, command
 
-    parser = arguments()
-    commands = next(action.choices for action in parser._actions if isinstance(action, argparse._SubParsersAction))
     page = Page("clusterd-qnetd", SECTION, __version__, "arbiter for clusters that this host does not belong to")
-    _add_parser(page, parser)
+    _add_service(page, command)
     page.heading("COMMANDS")
-    for command in commands.values():
-        usage = " ".join(command.format_usage().split())
-        # fixed format
-        page.entry(usage.removeprefix("usage: clusterd-qnetd ").replace("[-h] ", ""), command.description or "")
-        options = [one for one in command._actions if one.dest != "help"]
-        page.nested_entries((_option(one), one.help or "") for one in options)
+    for name, one in command.commands.items():
+        context = click.Context(one, help_option_names=[])
+        page.entry(" ".join([name, *one.collect_usage_pieces(context)]), one.help or "")
+        page.nested_entries(_service_options(context))
     page.heading("EXIT STATUS")
     for code, meaning in (("0", "success, or stopped"), ("1", "failed"), ("2", "invalid command line")):
         page.entry(code, meaning)
@@ -247,23 +245,22 @@ def _command(page: Page, command: Command) -> None:
     page.nested_entries((one.name if isinstance(one, Argument) else one.spelled, one.help) for one in parameters)
 
 
-def _add_parser(page: Page, parser: argparse.ArgumentParser) -> None:
-    """Add the synopsis, description and options of an argparse parser."""
+def _add_service(page: Page, command: click.Command) -> None:
+    """Add the synopsis, description and options of a service."""
+    context = click.Context(command, **command.context_settings)
     page.heading("SYNOPSIS")
-    page.synopsis(" ".join(parser.format_usage().removeprefix("usage: ").split()))
+    page.synopsis(" ".join([page.name, *command.collect_usage_pieces(context)]))
     page.heading("DESCRIPTION")
-    page.paragraph(parser.description or "")
-    if parser.epilog:
-        page.paragraph(parser.epilog)
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        page.paragraph(paragraph)
     page.heading("OPTIONS")
-    for action in parser._actions:
-        if not isinstance(action, argparse._SubParsersAction):
-            page.entry(_option(action), (action.help or "").replace("%%", "%"))
+    for spelling, text in _service_options(context):
+        page.entry(spelling, text)
 
 
-def _option(action: argparse.Action) -> str:
-    """Return all spellings of an argparse option and its value, or the name of an argument."""
-    return f"{', '.join(action.option_strings)} {action.metavar or ''}".strip()
+def _service_options(context: click.Context) -> list[tuple[str, str]]:
+    """Return the spellings and the description of each option."""
+    return [record for one in context.command.get_params(context) if (record := one.get_help_record(context))]
 
 
 def finish_page(page: Page, files: Iterable[tuple[str, str]] = _FILES) -> Page:

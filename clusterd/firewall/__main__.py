@@ -9,22 +9,23 @@ On SIGTERM, it removes its rules, unless systemd is restarting it. If it is kill
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import signal
 import socket
 import sys
+from functools import partial
 
-from clusterd import __version__
+import click
+
 from clusterd.client import AsyncClient, ClientError, Failed
-from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.firewall import host
 from clusterd.firewall.packet_filter import Packet
 from clusterd.firewall.plan import find_packets
 from clusterd.health.problems import FIREWALL_KEY
 from clusterd.host import interfaces
-from clusterd.host.log import add_level_option, configure_logging
+from clusterd.host.log import configure_logging
+from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
 from clusterd.host.systemd import Notifier
 from transport.core import Log
 
@@ -34,21 +35,6 @@ _ATTEMPTS = 3
 """Attempts to remove the rules at the end. One fails if another program changes the rules at the same time."""
 _PAUSE, _LONGEST_PAUSE = 0.1, 2.0
 """Limits in seconds for the pause after each reading of the rules, which other programs may change all the time."""
-
-
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-firewall",
-        description="Open the cluster's UDP ports in this host's firewall for the addresses of the other nodes. "
-        "Supports nftables, iptables-nft, ufw and firewalld. The process runs in the foreground; on SIGTERM, it "
-        "closes the ports and exits.",
-        epilog="To keep all nodes from changing their firewalls, run: clusterctl set system.firewall no",
-    )
-    add = parser.add_argument
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"clusterd's local socket (default: {DEFAULT_SOCKET})")
-    add_level_option(parser)
-    add("--version", action="version", version=f"clusterd-firewall {__version__}")
-    return parser
 
 
 class Follower:
@@ -173,17 +159,27 @@ async def serve(path: str, kernel: socket.socket, log: Log) -> int:
     return 0
 
 
-def main(argv: list[str] | None = None) -> int:
-    options = arguments().parse_args(argv)
-    log = configure_logging(options.log_level)
+@click.command("clusterd-firewall", context_settings=HELP_OPTIONS)
+@socket_option
+@level_option
+@version_option()
+def command(socket_path: str, log_level: str) -> int:
+    """Open the cluster's UDP ports in this host's firewall for the addresses of the other nodes. Supports nftables,
+    iptables-nft, ufw and firewalld. The process runs in the foreground; on SIGTERM, it closes the ports and exits.
+
+    To keep all nodes from changing their firewalls, run: clusterctl set system.firewall no
+    """
+    log = configure_logging(log_level)
     try:
         kernel = host.watch_rules()
     except OSError as error:  # another user, a container without rights, or a kernel without nftables
         log.error(f"cannot access this host's firewall: {error.strerror}")
         return 2
     with kernel:
-        return asyncio.run(serve(options.socket, kernel, log))
+        return asyncio.run(serve(socket_path, kernel, log))
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

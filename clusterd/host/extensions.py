@@ -8,17 +8,12 @@ clusterd.problems   a ProblemSource
 clusterd.storages   a function that allows the storages of the tree on this host (admin/storages.py)
 clusterd.pages      a Section (web/sections.py)
 clusterd.metrics    a coroutine function that takes a client and returns metrics (web/metrics/exposition.py)
-
-This module reads the files itself, because importing importlib.metadata would slow down the start of every command.
-Source: packaging.python.org/en/latest/specifications/entry-points, "File format".
 """
 
 from __future__ import annotations
 
-import os
-import sys
+import importlib.metadata
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from importlib.machinery import PathFinder
@@ -28,6 +23,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
 
 _PREFIX = "clusterd."
+_read_all = cache(importlib.metadata.entry_points)  # each call reads the metadata of all packages
 
 
 class ProblemSource(NamedTuple):
@@ -48,7 +44,8 @@ class ProblemSource(NamedTuple):
 
 def entry_points(group: str) -> dict[str, str]:
     """Return the name and the reference, `module` or `module:attribute`, of each entry point in `clusterd.GROUP`."""
-    return {name: reference for (found, name), reference in sorted(_read_all().items()) if found == _PREFIX + group}
+    found = {one.name: one.value for one in reversed(_read_all().select(group=_PREFIX + group)) if _is_installed(one)}
+    return dict(sorted(found.items()))
 
 
 def load(reference: str) -> Any:
@@ -61,25 +58,6 @@ def load_all(group: str) -> dict[str, Any]:
     return {name: load(reference) for name, reference in entry_points(group).items()}
 
 
-@cache
-def _read_all() -> dict[tuple[str, str], str]:
-    """Return the references by group and name. Those of packages that are not installed are skipped."""
-    found: dict[tuple[str, str], str] = {}
-    for folder in filter(None, sys.path):
-        with suppress(OSError):
-            for name in sorted(os.listdir(folder)):  # noqa: PTH208  the command line does not load pathlib
-                if name.endswith(".dist-info"):
-                    found = _read_file(f"{folder}/{name}/entry_points.txt") | found
-    return {key: value for key, value in found.items() if PathFinder.find_spec(value.split(":")[0].split(".")[0])}
-
-
-def _read_file(path: str) -> dict[tuple[str, str], str]:
-    found, group = {}, ""
-    with suppress(OSError, UnicodeDecodeError), open(path, encoding="utf-8") as file:  # noqa: PTH123
-        for line in map(str.strip, file):
-            name, equals, reference = line.partition("=")
-            if line.startswith("["):
-                group = line.strip("[]")
-            elif equals and group.startswith(_PREFIX) and not line.startswith(("#", ";")):
-                found[group, name.strip()] = reference.strip()
-    return found
+def _is_installed(entry: importlib.metadata.EntryPoint) -> bool:
+    """Return False if the top-level package of an entry point has been left out, as `guests` may be."""
+    return PathFinder.find_spec(entry.module.partition(".")[0]) is not None

@@ -7,7 +7,6 @@ log searchable. An event with `exc_info` is followed by its traceback (traceback
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import os
 import sys
@@ -45,12 +44,8 @@ def configure_logging(level: str = "info", stream: TextIO | None = None) -> Boun
     level:  one of LEVELS.
     stream: None for the process's own log, which then also receives all exceptions that no code handles.
     """
-    # Without this, structlog would import rich for a format that is never used, at the cost of 3.5 MB of memory.
-    rich = sys.modules.setdefault("rich", None)  # type: ignore[arg-type]  # None makes the import fail
-    import structlog
+    import structlog  # commands that only import this module do not need it
 
-    if rich is None:
-        del sys.modules["rich"]
     from clusterd.host.tracebacks import Tracebacks
 
     def filter_by_level(_logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
@@ -143,9 +138,3 @@ class SafeStream:
     def flush(self) -> None:
         with contextlib.suppress(OSError, ValueError):
             self._stream.flush()
-
-
-def add_level_option(parser: argparse.ArgumentParser) -> None:
-    """Add the option --log-level to a service's command line."""
-    text = f"minimum log level: {', '.join(LEVELS)} (default: info)"
-    parser.add_argument("--log-level", choices=LEVELS, default="info", metavar="L", help=text)

@@ -1,4 +1,4 @@
-"""Keeps a long-running service small: avoids imports without a purpose, and releases memory used only at startup."""
+"""Keeps a long-running service small, by releasing memory that is used only at startup."""
 
 from __future__ import annotations
 
@@ -9,10 +9,8 @@ import mmap
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from types import ModuleType
 from typing import NamedTuple
 
-_PLUGIN_LOADER = "pydantic.plugin._loader"
 _COMPILED_CORES = "__mypyc"  # ends the name of their module
 _SMALL = 128 << 10
 """Mappings of up to this many bytes stay in memory. A small module such as `bisect` may first run when a node fails."""
@@ -27,17 +25,6 @@ class AddressRange(NamedTuple):
     def as_arguments(self) -> tuple[ctypes.c_void_p, ctypes.c_size_t]:
         """Return the address and the size for a function of the C library."""
         return ctypes.c_void_p(self.start), ctypes.c_size_t(self.size)
-
-
-def disable_pydantic_plugins() -> None:
-    """Stop pydantic from searching all installed packages for plugins. Call this before a model is first used.
-
-    The search imports importlib.metadata, email and zipfile, which take 2 MiB. PYDANTIC_DISABLE_PLUGINS does not
-    prevent these imports.
-    """
-    loader = ModuleType(_PLUGIN_LOADER)
-    vars(loader)["get_plugins"] = tuple
-    sys.modules.setdefault(_PLUGIN_LOADER, loader)
 
 
 def release_startup_memory() -> None:

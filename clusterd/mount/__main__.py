@@ -6,7 +6,6 @@ other failure.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import grp
@@ -17,12 +16,13 @@ import time
 from functools import partial
 from pathlib import Path
 
+import click
 import uvloop
 
-from clusterd import __version__
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import proxmox
-from clusterd.host.log import add_level_option, configure_logging
+from clusterd.host.log import configure_logging
+from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
 from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting, ssh_withdrawal
 from clusterd.mount.callers import Callers
@@ -49,63 +49,45 @@ MODES_PER_TURN = 200
 """The maximum number of changed file modes to report to the kernel before serving other requests."""
 
 
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-mount",
-        description="Mount the cluster's file tree. The process runs in the foreground; on SIGTERM, it unmounts "
-        "the tree and exits.",
-    )
-    add = parser.add_argument
-    add("--mount", type=Path, default=DEFAULT_MOUNT, metavar="DIR", help=f"mount point (default: {DEFAULT_MOUNT})")
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"clusterd's local socket (default: {DEFAULT_SOCKET})")
-    add(
-        "--group",
-        metavar="NAME",
-        help="group that may read non-private files, including the keys of nodes (default: www-data on a host with "
-        "Proxmox VE; otherwise the group in uidgid.gid of corosync.conf reads them, except for the keys)",
-    )
-    add_level_option(parser)
-    add("--version", action="version", version=f"clusterd-mount {__version__}")
-    return parser
-
-
 class Mount:
     """A running clusterd-mount process. Connects the kernel, the daemon and the file system."""
 
-    def __init__(self, options: argparse.Namespace, log: Log, notifier: Notifier) -> None:
-        self._options = options
+    def __init__(self, socket_path: str, log: Log, notifier: Notifier) -> None:
+        self._socket_path = socket_path
         self._log = log
         self._notify = notifier
         self._stopping = asyncio.Event()
         self.status = 0
 
-    async def run(self) -> None:
-        """Serve until unmounted or terminated by a signal. Raises Refused if mounting or unmounting fails."""
+    async def run(self, directory: Path, group_name: str | None) -> None:
+        """Serve until unmounted or terminated by a signal. Raises Refused if mounting or unmounting fails.
+
+        group_name: the group that may read non-private files; None for the default.
+        """
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
-        place: Path = self._options.mount
-        name = self._options.group or (proxmox.GROUP if place == DEFAULT_MOUNT and proxmox.is_installed() else None)
+        name = group_name or (proxmox.GROUP if directory == DEFAULT_MOUNT and proxmox.is_installed() else None)
         group = None if name is None else _gid(name, self._log)
-        self._system = FileSystem(os.geteuid(), group, Callers(place.resolve()), time.time_ns)
-        self._session = DaemonClient(self._options.socket, self._system, self._pump, self._log)
+        self._system = FileSystem(os.geteuid(), group, Callers(directory.resolve()), time.time_ns)
+        self._session = DaemonClient(self._socket_path, self._system, self._pump, self._log)
         self._kernel: KernelConnection | None = None
         following = loop.create_task(self._session.follow())
         following.add_done_callback(self._on_follow_ended)
         self._feed_watchdog()
         await self._wait_for_tree()
         if not self._stopping.is_set():
-            descriptor = await loop.run_in_executor(None, mounting.mount, place, "clusterd", True)
+            descriptor = await loop.run_in_executor(None, mounting.mount, directory, "clusterd", True)
             ended, looked_up, idle = self._stopping.set, self._system.kernel_has, self._system.is_idle
             self._kernel = KernelConnection(loop, descriptor, self._serve, self._log, ended, looked_up, idle)
-            self._log.info(f"mounted at {place}")
-            self._notify.ready(f"mounted at {place}")
-            if place == DEFAULT_MOUNT and self._options.socket == DEFAULT_SOCKET and os.geteuid() == 0:
+            self._log.info(f"mounted at {directory}")
+            self._notify.ready(f"mounted at {directory}")
+            if directory == DEFAULT_MOUNT and self._socket_path == DEFAULT_SOCKET and os.geteuid() == 0:
                 self._withdrawing = log_failure(loop.create_task(ssh_withdrawal.follow(DEFAULT_SOCKET, self._log)))
             await self._stopping.wait()
             self._notify.stopping("unmounting")
             try:
-                await loop.run_in_executor(None, mounting.unmount, place)
+                await loop.run_in_executor(None, mounting.unmount, directory)
                 self._kernel.close()
             finally:
                 await self._save_drafts()
@@ -199,12 +181,30 @@ def _gid(name: str, log: Log) -> int:
         return 0
 
 
-def main(argv: list[str] | None = None) -> int:
-    options = arguments().parse_args(argv)
-    log, notifier = configure_logging(options.log_level), Notifier()
+@click.command("clusterd-mount", context_settings=HELP_OPTIONS)
+@click.option(
+    "--mount",
+    "directory",
+    type=Path,
+    default=DEFAULT_MOUNT,
+    metavar="DIR",
+    help=f"mount point (default: {DEFAULT_MOUNT})",
+)
+@socket_option
+@click.option(
+    "--group",
+    metavar="NAME",
+    help="group that may read non-private files, including the keys of nodes (default: www-data on a host with "
+    "Proxmox VE; otherwise the group in uidgid.gid of corosync.conf reads them, except for the keys)",
+)
+@level_option
+@version_option()
+def command(directory: Path, socket_path: str, group: str | None, log_level: str) -> int:
+    """Mount the cluster's file tree. The process runs in the foreground; on SIGTERM, it unmounts the tree and exits."""
+    log, notifier = configure_logging(log_level), Notifier()
     try:
-        mount = Mount(options, log, notifier)
-        uvloop.run(mount.run())
+        mount = Mount(socket_path, log, notifier)
+        uvloop.run(mount.run(directory, group))
     except Refused as error:
         print(f"clusterd-mount: {error}", file=sys.stderr)
         return 2
@@ -212,6 +212,8 @@ def main(argv: list[str] | None = None) -> int:
         notifier.close()
     return mount.status
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

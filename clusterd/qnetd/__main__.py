@@ -6,48 +6,51 @@ invalid command line, 1 for any other failure. The commands have the exit codes 
 
 from __future__ import annotations
 
-import argparse
 import sys
+from functools import partial
 from pathlib import Path
 
-from clusterd import __version__
+import click
+
 from clusterd.host.local_arbiter import SOCKET
-from clusterd.host.log import add_level_option, configure_logging
-from clusterd.qnetd.commands import add_commands, run
+from clusterd.host.log import configure_logging
+from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, version_option
+from clusterd.qnetd.commands import COMMANDS
 from quorum.device.types import DEFAULT_PORT
 
 STATE_DIRECTORY = "/var/lib/clusterd-qnetd"
 
 
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-qnetd",
-        usage="clusterd-qnetd [OPTIONS] [COMMAND ...]",
-        description="Decide which part of a split cluster continues, from a host outside the cluster. Without a "
-        "command, the service runs in the foreground. It needs neither a configuration nor root. Corosync clusters can "
-        "use it too.",
-        epilog="To let a cluster use this arbiter, run: clusterd-qnetd invite",
-    )
-    add = parser.add_argument
-    add("--address", default="", metavar="ADDR", help="address to listen on (default: all addresses)")
-    add("--port", type=int, default=DEFAULT_PORT, metavar="N", help=f"TCP port to listen on (default: {DEFAULT_PORT})")
-    add("--state", default=STATE_DIRECTORY, metavar="DIR", help=f"state directory (default: {STATE_DIRECTORY})")
-    add("--socket", default=SOCKET, metavar="PATH", help=f"local socket for the commands (default: {SOCKET})")
-    add_level_option(parser)
-    add("--version", action="version", version=f"clusterd-qnetd {__version__}")
-    add_commands(parser)
-    return parser
+@click.group(
+    "clusterd-qnetd",
+    commands=COMMANDS,
+    invoke_without_command=True,
+    subcommand_metavar="[COMMAND ...]",
+    context_settings=HELP_OPTIONS,
+)
+@click.option("--address", default="", metavar="ADDR", help="address to listen on (default: all addresses)")
+@click.option("--port", default=DEFAULT_PORT, metavar="N", help=f"TCP port to listen on (default: {DEFAULT_PORT})")
+@click.option("--state", default=STATE_DIRECTORY, metavar="DIR", help=f"state directory (default: {STATE_DIRECTORY})")
+@click.option("--socket", default=SOCKET, metavar="PATH", help=f"local socket for the commands (default: {SOCKET})")
+@level_option
+@version_option()
+@click.pass_context
+def command(context: click.Context, address: str, port: int, state: str, socket: str, log_level: str) -> int:
+    """Decide which part of a split cluster continues, from a host outside the cluster. Without a command, the service
+    runs in the foreground. It needs neither a configuration nor root. Corosync clusters can use it too.
 
-
-def main(argv: list[str] | None = None) -> int:
-    options = arguments().parse_args(argv)
-    if options.command is not None:
-        return run(options)
+    To let a cluster use this arbiter, run: clusterd-qnetd invite
+    """
+    if context.invoked_subcommand is not None:
+        context.obj = socket
+        return 0
     from clusterd.qnetd.service import serve  # the commands do not need asyncio
 
-    log = configure_logging(options.log_level)
-    return serve(options.address, options.port, Path(options.state), options.socket, log)
+    log = configure_logging(log_level)
+    return serve(address, port, Path(state), socket, log)
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import base64
 import json
 import signal
@@ -11,8 +10,11 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import wraps
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import click
 
 from clusterd.auth import tokens
 from clusterd.control.client_errors import ClientError, Failed, UsageError
@@ -30,55 +32,47 @@ class Result(NamedTuple):
     text: str
 
 
-def add_commands(parser: argparse.ArgumentParser) -> None:
-    """Add the commands to the service's command line."""
-    group = parser.add_subparsers(title="commands", dest="command", metavar="COMMAND", prog="clusterd-qnetd")
+def _command(function: Callable[..., Result]) -> click.Command:
+    """Turn a function into a command with --json. The function's first argument is the path of the service's socket."""
 
-    def add(run: Callable[[argparse.Namespace], Result], summary: str) -> argparse.ArgumentParser:
-        added = group.add_parser(run.__name__, help=summary, description=f"{summary[0].upper()}{summary[1:]}.")
-        added.add_argument("--json", action="store_true", help="print one JSON object")
-        added.set_defaults(run=run)
-        return added
+    @click.pass_obj
+    @wraps(function)
+    def run(socket_path: str, /, as_json: bool, **arguments: Any) -> int:
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end silently if the reader of the output exits, as in `| head`
+        try:
+            result = function(socket_path, **arguments)
+        except ClientError as error:
+            if as_json:
+                print(json.dumps({"error": error.as_dict()}))
+            print(f"clusterd-qnetd: {error.message}" + (f" ({error.hint})" if error.hint else ""), file=sys.stderr)
+            return error.exit_status
+        print(json.dumps(result.answer) if as_json else result.text)
+        return 0
 
-    ttl = add(invite, "print a one-time token that lets a cluster use this arbiter").add_argument
-    ttl("--ttl", type=_lifetime, default=tokens.DEFAULT_TTL, metavar="TIME", help="lifetime, e.g. 2h (default: 10m)")
-    add(status, "show the clusters, their nodes and their votes")
-    text = "revoke the keys of a cluster that no longer exists, so that another one can have its name"
-    add(forget, text).add_argument("cluster", metavar="NAME", help="the cluster's name")
-    request = add(sign, "sign a certificate request of corosync-qdevice, and print the certificate").add_argument
-    request("request", type=Path, metavar="FILE", help="request from corosync-qdevice-net-certutil (.crq)")
-    request("--cluster", required=True, metavar="NAME", help="the cluster's name, as in its corosync.conf")
-    add(authority, "print this arbiter's CA certificate, for corosync-qdevice-net-certutil")
-
-
-def run(options: argparse.Namespace) -> int:
-    """Run one command and return its exit status."""
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end silently if the reader of the output exits, as in `| head`
-    try:
-        result: Result = options.run(options)
-    except ClientError as error:
-        if options.json:
-            print(json.dumps({"error": error.as_dict()}))
-        print(f"clusterd-qnetd: {error.message}" + (f" ({error.hint})" if error.hint else ""), file=sys.stderr)
-        return error.exit_status
-    print(json.dumps(result.answer) if options.json else result.text)
-    return 0
+    command = click.command(short_help=function.__doc__)(run)
+    command.params.append(click.Option(["--json", "as_json"], is_flag=True, help="print one JSON object"))
+    return command
 
 
-def _lifetime(text: str) -> float:
+def _lifetime(_context: click.Context, _option: click.Parameter, text: str | None) -> float:
+    if text is None:
+        return tokens.DEFAULT_TTL
     try:
         seconds = parse_duration(text)
     except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
+        raise click.BadParameter(str(error)) from None
     if seconds > tokens.MAX_TTL:
-        raise argparse.ArgumentTypeError(f"the maximum is {tokens.MAX_TTL / 86400:.0f} days")
+        raise click.BadParameter(f"the maximum is {tokens.MAX_TTL / 86400:.0f} days")
     return seconds
 
 
-def invite(options: argparse.Namespace) -> Result:
-    answer = ask(options.socket, "invite", ttl=options.ttl)
+@_command
+@click.option("--ttl", callback=_lifetime, metavar="TIME", help="lifetime, e.g. 2h (default: 10m)")
+def invite(socket_path: str, ttl: float) -> Result:
+    """Print a one-time token that lets a cluster use this arbiter."""
+    answer = ask(socket_path, "invite", ttl=ttl)
     answer["address"] = own_address()
-    until = time.strftime("%H:%M" if options.ttl < 43200 else "%Y-%m-%d %H:%M", time.localtime(answer["expires"]))
+    until = time.strftime("%H:%M" if ttl < 43200 else "%Y-%m-%d %H:%M", time.localtime(answer["expires"]))
     port = f" --port {answer['port']}" if answer["port"] != DEFAULT_PORT else ""
     text = f"""{answer["token"]}
 
@@ -98,27 +92,41 @@ def own_address() -> str:
     return next((one.ip for one in list_addresses() if one.usable), socket.gethostname())
 
 
-def status(options: argparse.Namespace) -> Result:
-    answer = ask(options.socket, "status")
+@_command
+def status(socket_path: str) -> Result:
+    """Show the clusters, their nodes and their votes."""
+    answer = ask(socket_path, "status")
     return Result(answer, arbiter_text.render(answer))
 
 
-def forget(options: argparse.Namespace) -> Result:
-    answer = ask(options.socket, "forget", cluster=options.cluster)
-    return Result(answer, f"{options.cluster} can no longer use this arbiter; another cluster can have its name")
+@_command
+@click.argument("cluster", metavar="NAME")
+def forget(socket_path: str, cluster: str) -> Result:
+    """Revoke the keys of a cluster that no longer exists, so that another one can have its name."""
+    answer = ask(socket_path, "forget", cluster=cluster)
+    return Result(answer, f"{cluster} can no longer use this arbiter; another cluster can have its name")
 
 
-def sign(options: argparse.Namespace) -> Result:
+@_command
+@click.argument("file", type=Path)
+@click.option("--cluster", required=True, metavar="NAME", help="the cluster's name, as in its corosync.conf")
+def sign(socket_path: str, file: Path, cluster: str) -> Result:
+    """Sign a certificate request (.crq) of corosync-qdevice-net-certutil, and print the certificate."""
     try:
-        request = options.request.read_bytes()
+        request = file.read_bytes()
     except OSError as error:
-        raise Failed(f"{options.request}: {error.strerror}") from None
+        raise Failed(f"{file}: {error.strerror}") from None
     if request.startswith(b"-----"):
-        raise UsageError(f"{options.request} is in PEM format", "use the .crq file of corosync-qdevice-net-certutil")
-    answer = ask(options.socket, "sign", cluster=options.cluster, csr=base64.b64encode(request).decode())
+        raise UsageError(f"{file} is in PEM format", "use the .crq file of corosync-qdevice-net-certutil")
+    answer = ask(socket_path, "sign", cluster=cluster, csr=base64.b64encode(request).decode())
     return Result(answer, answer["certificate"].rstrip())
 
 
-def authority(options: argparse.Namespace) -> Result:
-    answer = ask(options.socket, "authority")
+@_command
+def authority(socket_path: str) -> Result:
+    """Print this arbiter's CA certificate, for corosync-qdevice-net-certutil."""
+    answer = ask(socket_path, "authority")
     return Result(answer, answer["authority"].rstrip())
+
+
+COMMANDS = [invite, status, forget, sign, authority]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import socket
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from pathlib import Path
 from clusterd.config import authkey
 from clusterd.config.parser import MAX_FILE, ConfigError, Problem, parse
 from clusterd.config.schema import ClusterConfig, NodeSelector, NotListed, load_config
+from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.state import last_config
 
 
@@ -23,6 +23,18 @@ class NodeFiles:
     node: str | None = None
     key: Path | None = None
     identity: Path | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonOptions(NodeFiles):
+    """All options of the daemon. `clusterd --help` describes them."""
+
+    socket: str = DEFAULT_SOCKET
+    log_level: str | None = None
+    lab: bool = False
+    local: bool = False
+    empty_tree: bool = False
+    check: bool = False
 
 
 def read_config(
@@ -72,7 +84,7 @@ def load_for_this_host(
     return load_config(text, me, file, accepted, active)
 
 
-def key_paths(options: argparse.Namespace | NodeFiles, config: ClusterConfig) -> tuple[Path, Path]:
+def key_paths(options: NodeFiles, config: ClusterConfig) -> tuple[Path, Path]:
     """Return the paths of the cluster key and of this node's private key."""
     key = options.key or (Path(config.keyfile) if config.keyfile else options.config.with_name("authkey"))
     return key, options.identity or key.with_name("identity.key")

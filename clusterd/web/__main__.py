@@ -6,27 +6,26 @@ daemon's: 0 after a signal, 2 for an invalid command line, 1 for any other failu
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import logging
-import os
 import signal
 import socket
 import sys
 from collections.abc import Generator
+from functools import partial
 
+import click
 import uvicorn
 from starlette.types import ASGIApp
 
-from clusterd import __version__
 from clusterd.admin import discovery
 from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
-from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import proxmox
-from clusterd.host.log import add_level_option, configure_logging
+from clusterd.host.log import configure_logging
 from clusterd.host.memory import release_startup_memory
+from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
 from clusterd.paths import CONFIGURATION, certificate_path, own_certificate_path
@@ -52,57 +51,59 @@ _LASTING = 5
 """Consecutive failures before one is logged, so that a restart of the daemon or a new cluster causes no warning."""
 
 
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-web",
-        description="Serve the web interface and joining hosts. The service runs in the foreground.",
-        epilog="The service needs no privileges, because the daemon checks every request.",
-    )
-    add = parser.add_argument
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"the daemon's socket (default: {DEFAULT_SOCKET})")
-    ports = f"{WEB_PORT}, or {proxmox.OTHER_WEB_PORT} beside Proxmox VE"
-    add("--port", type=int, default=proxmox.web_port(), metavar="N", help=f"TCP port to listen on (default: {ports})")
-    add("--address", default="", metavar="ADDR", help="address to listen on (default: all addresses)")
-    add("--fd", type=int, metavar="N", help="inherited listening socket to use instead of --address and --port")
-    add(
-        "--proxies",
-        type=_parse_proxies,
-        default=os.environ.get("CLUSTERD_WEB_PROXIES", ""),
-        metavar="ADDR,...",
-        help="addresses or networks of reverse proxies whose header X-Forwarded-For is believed "
-        "(default: $CLUSTERD_WEB_PROXIES, or none)",
-    )
-    add(
-        "--names",
-        type=lambda text: text.replace(",", " ").split(),
-        default=os.environ.get("CLUSTERD_WEB_NAMES", ""),
-        metavar="NAME,...",
-        help="host names for browsers, beside those in the certificates (default: $CLUSTERD_WEB_NAMES, or none)",
-    )
-    add_level_option(parser)
-    add("--version", action="version", version=f"clusterd-web {__version__}")
-    return parser
-
-
-def _parse_proxies(text: str) -> Proxies:
+def _parse_proxies(_context: click.Context, _option: click.Parameter, text: str) -> Proxies:
     try:
         return Proxies(text)
     except ValueError as error:
-        raise argparse.ArgumentTypeError(f"{error}; check CLUSTERD_WEB_PROXIES") from None
+        raise click.BadParameter(f"{error}; check CLUSTERD_WEB_PROXIES") from None
 
 
-def main(argv: list[str] | None = None) -> int:
-    options = arguments().parse_args(argv)
-    log = configure_logging(options.log_level)
+@click.command("clusterd-web", context_settings=HELP_OPTIONS)
+@socket_option
+@click.option(
+    "--port",
+    type=int,
+    default=proxmox.web_port,
+    metavar="N",
+    help=f"TCP port to listen on (default: {WEB_PORT}, or {proxmox.OTHER_WEB_PORT} beside Proxmox VE)",
+)
+@click.option("--address", default="", metavar="ADDR", help="address to listen on (default: all addresses)")
+@click.option("--fd", type=int, metavar="N", help="inherited listening socket to use instead of --address and --port")
+@click.option(
+    "--proxies",
+    callback=_parse_proxies,
+    envvar="CLUSTERD_WEB_PROXIES",
+    default="",
+    metavar="ADDR,...",
+    help="addresses or networks of reverse proxies whose header X-Forwarded-For is believed "
+    "(default: $CLUSTERD_WEB_PROXIES, or none)",
+)
+@click.option(
+    "--names",
+    envvar="CLUSTERD_WEB_NAMES",
+    default="",
+    metavar="NAME,...",
+    help="host names for browsers, beside those in the certificates (default: $CLUSTERD_WEB_NAMES, or none)",
+)
+@level_option
+@version_option()
+def command(
+    socket_path: str, port: int, address: str, fd: int | None, proxies: Proxies, names: str, log_level: str
+) -> int:
+    """Serve the web interface and joining hosts. The service runs in the foreground.
+
+    The service needs no privileges, because the daemon checks every request.
+    """
+    log = configure_logging(log_level)
     sys.unraisablehook = report_unraisable
     try:
-        inherited = None if options.fd is None else socket.socket(fileno=options.fd)
-        listening = limits.LimitedSocket(inherited or listen(options.address, options.port), options.proxies)
+        inherited = None if fd is None else socket.socket(fileno=fd)
+        listening = limits.LimitedSocket(inherited or listen(address, port), proxies)
     except OSError as error:
-        where = f"{options.address or 'all addresses'}, port {options.port}"
+        where = f"{address or 'all addresses'}, port {port}"
         log.error(f"cannot listen on {where}: {error.strerror}")
         return 1
-    return asyncio.run(serve(listening, options.socket, options.names, log))
+    return asyncio.run(serve(listening, socket_path, names.replace(",", " ").split(), log))
 
 
 async def serve(listening: limits.LimitedSocket, path: str, names: list[str], log: Log) -> int:
@@ -245,6 +246,8 @@ class Server(uvicorn.Server):
     def capture_signals(self) -> Generator[None, None, None]:
         yield
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

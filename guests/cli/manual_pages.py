@@ -5,13 +5,13 @@ from __future__ import annotations
 from clusterd import __version__
 from clusterd.cli.manual_pages import SECTION, add_proxmox_commands, daemon_page, finish_page
 from clusterd.cli.roff import Page
-from guests.__main__ import arguments
+from guests.__main__ import command
 from guests.cli.qm import COMMANDS
 
 
 def service_page() -> Page:
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line, or another one is running"}
-    return daemon_page("clusterd-guests", "run the virtual machines of a cluster node", arguments(), statuses)
+    return daemon_page("clusterd-guests", "run the virtual machines of a cluster node", command, statuses)
 
 
 def qm_page() -> Page:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
     from clusterd.client import Client
     from clusterd.config.schema import ClusterConfig
     from clusterd.control.responses.status import Link, Metric, Status
+    from clusterd.state.config_files import DaemonOptions
 
 
 class NodeFacts:
@@ -106,12 +106,12 @@ class NodeFacts:
     # -- the files -------------------------------------------------------------------------------------------
 
     @cached_property
-    def options(self) -> argparse.Namespace:
+    def options(self) -> DaemonOptions:
         """The daemon's command-line options, which contain the paths of its files.
 
         If the daemon is not running, these are the options of the given lab node, or the defaults.
         """
-        from clusterd.__main__ import arguments
+        from clusterd.__main__ import parse_options
 
         words: list[str] = []
         if self.pid is not None:
@@ -122,7 +122,7 @@ class NodeFacts:
             lab = load_existing(self._context.lab_name)
             where = lab.node_dir(lab.node(self._context.options["node"]))
             words = ["--config", f"{where}/corosync.conf", "--state", f"{where}/state", "--node", Path(where).name]
-        return arguments().parse_known_args(words)[0]
+        return parse_options(words)
 
     @staticmethod
     def _daemon_options(pid: int) -> list[str]:

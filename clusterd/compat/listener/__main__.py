@@ -14,7 +14,6 @@ other failure.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import signal
@@ -22,9 +21,11 @@ import sys
 import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
-from clusterd import __version__
+import click
+
 from clusterd.compat.listener import config_copy, restart_flag
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.handshake import Acceptor
@@ -32,7 +33,8 @@ from clusterd.compat.listener.rrd_files import RrdFiles, installed_layout
 from clusterd.compat.listener.shared_files import SharedFiles
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.compat_services import SERVICES
-from clusterd.host.log import add_level_option, configure_logging
+from clusterd.host.log import configure_logging
+from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
 from clusterd.host.socket_names import NameTaken
 from clusterd.host.systemd import Notifier
 from transport.core import Log
@@ -43,20 +45,6 @@ _PAUSE = 1.0
 """Seconds before that. The installed version may still be another one."""
 _REPEAT = 60.0
 """Seconds after which a job that has failed runs again."""
-
-
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-compat",
-        description="Let programs that were written for corosync or pmxcfs use clusterd. The process runs in the "
-        "foreground; on SIGTERM, it disconnects the programs and exits.",
-    )
-    add = parser.add_argument
-    add("program", choices=SERVICES, help="the program to replace: corosync, or pve2 for pmxcfs")
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"clusterd's local socket (default: {DEFAULT_SOCKET})")
-    add_level_option(parser)
-    add("--version", action="version", version=f"clusterd-compat {__version__}")
-    return parser
 
 
 async def repeat(job: Callable[[], Coroutine[Any, Any, None]], log: Log) -> None:
@@ -113,15 +101,26 @@ async def serve(program: str, path: str, log: Log) -> int:
     return 0
 
 
-def main(argv: list[str] | None = None) -> int:
-    options = arguments().parse_args(argv)
-    status = asyncio.run(serve(options.program, options.socket, configure_logging(options.log_level)))
+@click.command("clusterd-compat", context_settings=HELP_OPTIONS)
+@click.argument("program", type=click.Choice(list(SERVICES)), metavar="PROGRAM")
+@socket_option
+@level_option
+@version_option()
+def command(program: str, socket_path: str, log_level: str) -> int:
+    """Let programs that were written for corosync or pmxcfs use clusterd. The process runs in the foreground; on
+    SIGTERM, it disconnects the programs and exits.
+
+    PROGRAM is the program to replace: corosync, or pve2 for pmxcfs.
+    """
+    status = asyncio.run(serve(program, socket_path, configure_logging(log_level)))
     if status == REPLACED:
         # If systemd restarted the service, it would also restart Pacemaker, which requires it.
         time.sleep(_PAUSE)
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     return status
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

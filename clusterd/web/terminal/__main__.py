@@ -6,17 +6,18 @@ The daemon decides whether the user may open a terminal, and the cluster log rec
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import signal
 import socket
 import sys
 import time
+from functools import partial
 
-from clusterd import __version__
+import click
+
 from clusterd.client import Client, ClientError, Denied, NoDaemon
-from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import configure_logging
+from clusterd.host.service_command import HELP_OPTIONS, run_command, socket_option, version_option
 from clusterd.host.waiting import Deadline
 from clusterd.web.terminal.messages import MAX_LINE, InvalidMessage, Opening
 from clusterd.web.terminal.session import Session
@@ -28,26 +29,20 @@ _RECORD_WITHIN = 60.0
 """Seconds within which the end is recorded, because the daemon may be restarting."""
 
 
-def arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="clusterd-terminal",
-        description="Run `login` for a terminal in the web interface. Standard input is the web service's connection.",
-        epilog="To allow terminals, run: clusterctl set web.terminal on",
-    )
-    add = parser.add_argument
-    add("--socket", default=DEFAULT_SOCKET, metavar="PATH", help=f"the daemon's socket (default: {DEFAULT_SOCKET})")
-    add("--version", action="version", version=f"clusterd-terminal {__version__}")
-    return parser
+@click.command("clusterd-terminal", context_settings=HELP_OPTIONS)
+@socket_option
+@version_option()
+def command(socket_path: str) -> int:
+    """Run `login` for a terminal in the web interface. Standard input is the web service's connection.
 
-
-def main(argv: list[str] | None = None) -> int:
-    options = arguments().parse_args(argv)
+    To allow terminals, run: clusterctl set web.terminal on
+    """
     log = configure_logging()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     browser = socket.socket(fileno=sys.stdin.fileno())
     try:
         opening = receive_opening(browser)
-        user = record_start(options.socket, opening)
+        user = record_start(socket_path, opening)
     except ClientError as error:
         browser.sendall(f"{error.message}\r\n{error.hint}\r\n".encode())
         return 0
@@ -58,7 +53,7 @@ def main(argv: list[str] | None = None) -> int:
     session = Session(browser, [LOGIN, "-h", opening.address])
     session.run()
     session.close()
-    record_end(options.socket, opening.address, user, time.monotonic() - started)
+    record_end(socket_path, opening.address, user, time.monotonic() - started)
     session.wait()
     return 0
 
@@ -106,6 +101,8 @@ def record_end(path: str, address: str, user: str, seconds: float) -> None:
             return
         deadline.sleep(1.0)
 
+
+main = partial(run_command, command)
 
 if __name__ == "__main__":
     sys.exit(main())

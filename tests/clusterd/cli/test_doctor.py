@@ -25,6 +25,7 @@ from clusterd.config import authkey
 from clusterd.host import disk_probe, sockets
 from clusterd.jobs import certificate_renewal
 from clusterd.mount import mounting
+from clusterd.state.config_files import DaemonOptions
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG, FakeBackend
@@ -41,10 +42,10 @@ def patient(directory: Path, text: str | None = CONFIG, running: bool = True, **
     if text is not None:
         config.write_text(text)
     words = ["--config", str(config), "--state", str(directory), "--node", "n1"]
-    from clusterd.__main__ import arguments
+    from clusterd.__main__ import parse_options
 
     answers = {"status": FakeBackend().status() if running else None, "pid": os.getpid() if running else None}
-    answers |= {"links": FakeBackend().links()["links"], "active_text": text, "options": arguments().parse_args(words)}
+    answers |= {"links": FakeBackend().links()["links"], "active_text": text, "options": parse_options(words)}
     found.__dict__.update(answers | known)
     return found
 
@@ -54,8 +55,7 @@ def test_every_check_reports_on_an_empty_host(
 ):
     """Each check has a row of at most 80 columns. The command exits 1, because there is a problem."""
     node.stop()
-    monkeypatch.setattr("clusterd.__main__.DEFAULT_CONFIG", Path("/nowhere/corosync.conf"))
-    monkeypatch.setattr("clusterd.__main__.DEFAULT_STATE", tmp_path)
+    monkeypatch.setattr(NodeFacts, "options", DaemonOptions(Path("/nowhere/corosync.conf"), tmp_path))
     run = ctl("doctor", "--json")
     assert run.status == 1
     only_if_found = "old nodes", "trust store", "group", "uidgid", "heuristics", "old backups"

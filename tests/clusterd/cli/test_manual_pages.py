@@ -54,10 +54,10 @@ def test_every_installed_command_has_a_page():
 
 @pytest.mark.parametrize("name", ["clusterd", "clusterd.mount", "clusterd.web"])
 def test_daemon_pages_have_every_option(name: str):
-    parser = import_module(f"{name}.__main__").arguments()
+    command = import_module(f"{name}.__main__").command
     text = PAGES[name.replace(".", "-")]().text
-    for action in parser._actions:
-        for option in action.option_strings:
+    for parameter in command.params:
+        for option in parameter.opts:
             assert escape(option) in text
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.__main__ import arguments
+from clusterd.__main__ import parse_options
 from clusterd.cli.context import CommandContext
 from clusterd.cli.doctor import configuration
 from clusterd.cli.doctor.node_facts import NodeFacts
@@ -90,6 +90,6 @@ def test_doctor_opens_no_file_of_root_for_the_daemon(place: Path, config: str, k
     (place.parent / config).write_text(CONFIG)
     facts = NodeFacts(CommandContext({}, {**OPTIONS, "socket": str(place / "s")}))
     words = ["--config", str(place.parent / config), "--key", str(place.parent / key), "--node", "n1"]
-    facts.__dict__.update(status={}, pid=1, options=arguments().parse_args(words))
+    facts.__dict__.update(status={}, pid=1, options=parse_options(words))
     facts.__dict__["config"] = load_for_this_host(CONFIG.encode(), "", "n1")
     assert "Permission denied" in configuration.keys(facts).message

@@ -11,7 +11,7 @@ from starlette.requests import HTTPConnection
 
 from clusterd.host.sockets import listen
 from clusterd.web import limits
-from clusterd.web.__main__ import arguments
+from clusterd.web.__main__ import command
 from clusterd.web.proxies import Forwarding, Proxies
 from clusterd.web.requests import address_of
 from tests.clusterd.web.test_limits import _is_open
@@ -44,7 +44,7 @@ async def test_the_client_is_the_last_address_that_is_not_listed(kind: str, peer
 
 
 def test_no_proxy_is_listed_by_default():
-    assert "127.0.0.1" not in arguments().parse_args([]).proxies
+    assert "127.0.0.1" not in command.make_context("web", []).params["proxies"]
 
 
 def test_connections_through_a_proxy_count_for_their_clients(monkeypatch: pytest.MonkeyPatch):

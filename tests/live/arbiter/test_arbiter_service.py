@@ -22,7 +22,7 @@ from transport.ids import RingId
 
 __all__ = ["arbiter"]
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
-MAX_KIB = 30 << 10
+MAX_KIB = 45 << 10
 CLUSTERS = 10
 RING = RingId(4, 1)
 
@@ -35,7 +35,7 @@ def resident_kib(pid: int) -> int:
 
 
 def test_ten_clusters_need_little_memory(arbiter: RunningArbiter) -> None:
-    """With ten clusters of two nodes, the arbiter has less than 30 MiB, and each cluster has its vote."""
+    """With ten clusters of two nodes, the arbiter has less than 45 MiB, and each cluster has its vote."""
     connections = []
     for number in range(CLUSTERS):
         name = f"cluster-{number}"

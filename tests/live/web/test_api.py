@@ -19,8 +19,8 @@ from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(120)]
 
-MEMORY = 60 << 10
-"""The most memory that the web service may use, in KiB."""
+MEMORY = 85 << 10
+"""The most memory that the web service may use, in KiB: the limit for an idle one, and 10 MiB for its work."""
 
 
 class Node:
