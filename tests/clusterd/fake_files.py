@@ -186,7 +186,9 @@ class FakeFiles:
         for path, revision in conditions:
             current = self.tree.get(path, {"revision": 0})["revision"]
             if current != revision:
-                raise Conflict(f"{path} changed", current)
+                conflict = Conflict(f"{path} changed", current)
+                conflict.final = True  # like every refusal that the real store has recorded as an outcome
+                raise conflict
         for number, part in enumerate(parts):
             if number:  # `put` ignores an operation that it has already done
                 self.done.pop(operation_id, None)

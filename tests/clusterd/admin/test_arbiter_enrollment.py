@@ -15,6 +15,7 @@ from clusterd.jobs import arbiter_enrollment
 from clusterd.jobs.arbiter_enrollment import check_token, confirm, enroll, is_enrolled, measure_clock
 from quorum.device.credentials import DeviceCredentials
 from tests.clusterd.qnetd.conftest import RunningArbiter, arbiter, connect
+from tests.harness.waiting import wait_until
 
 __all__ = ["arbiter"]
 NODES = frozenset({b"a" * 32})
@@ -71,6 +72,8 @@ def test_a_provisional_key_changes_nothing_until_it_is_confirmed(arbiter: Runnin
     where, token = ("127.0.0.1", arbiter.port, "prod"), arbiter.token()
     original = enroll(*where, arbiter.token(), NODES)
     assert is_enrolled(*where, original)
+    spare = arbiter.state / "clusters/prod.spare"
+    wait_until(lambda: b'"new_keys": []' in spare.read_bytes(), "the arbiter has stored the key's first use")
 
     def files() -> dict[str, bytes]:
         return {str(path): path.read_bytes() for path in arbiter.state.glob("*/*")}
