@@ -63,7 +63,7 @@ def find_exposures(client: Client, node: str) -> list[Exposure]:
         found += _find_secrets(client, node)
         found += _find_settings(client, node)
     except ClientError as error:
-        found.append(Exposure("unreadable", f"what could not be read ({error.message})", (), "clusterctl fs tree"))
+        found.append(Exposure("unreadable", f"what could not be read ({error.message})", (), "clusterctl fs ls -R"))
     return [*found, Exposure("changes", "recent changes to all other files", (), "clusterctl fs log")]
 
 
@@ -86,7 +86,7 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
         Exposure("api_tokens", "API tokens", api_tokens, "clusterctl api-token list"),
         Exposure("ssh_keys", "SSH keys of root", ssh, f"clusterctl fs cat {AUTHORIZED_KEYS}"),
         Exposure("own_certificates", "keys of your own certificates", own, "clusterctl certificate show"),
-        Exposure("private_files", "other private files", other, "clusterctl fs tree priv"),
+        Exposure("private_files", "other private files", other, "clusterctl fs ls -R priv"),
     )
     if DEVICE_KEY in private and not _is_replaceable(_read(client, DEVICE_KEY)):
         what = "the key for the arbiter, which only its administrator can replace"

@@ -9,17 +9,13 @@ from __future__ import annotations
 
 from clusterd.cli.command import Argument, Command, CommandGroup, Option
 from clusterd.cli.specs import (
-    backup,
     cluster,
     config,
     diagnose,
-    files,
     host,
     lab,
     migration,
     network,
-    qdevice,
-    recover,
     shared,
     web,
 )
@@ -68,10 +64,9 @@ GROUPS = {
 
 TOPICS = {
     "check": (*network.COMMANDS, *diagnose.COMMANDS),
-    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *recover.COMMANDS, *backup.COMMANDS, *web.CERTIFICATES),
-    "change": (*config.COMMANDS, *qdevice.COMMANDS),
-    "files": files.COMMANDS,
-    "services": (*shared.COMMANDS, *web.COMMANDS, *(one for group in _ADDED.values() for one in group.commands)),
+    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *web.CERTIFICATES),
+    "change": (*config.COMMANDS,),
+    "services": (*shared.COMMANDS, *(one for group in _ADDED.values() for one in group.commands)),
     "host": host.COMMANDS,
     "lab": lab.COMMANDS,
 }

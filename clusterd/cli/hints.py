@@ -6,16 +6,17 @@ import os
 import re
 from typing import TYPE_CHECKING
 
+from clusterd.cli.output import printable
 from clusterd.cli.root import ROOT
 from clusterd.cli.terminal import is_missing
 from clusterd.client import ClientError, NoDaemon, NoQuorum
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import USUAL_HINTS
+from clusterd.health.quorum_hint import regain_quorum
 from clusterd.lab import layout
 
 if TYPE_CHECKING:
     from clusterd.cli.terminal import Terminal
-    from clusterd.control.responses.status import Status
 
 _COMMAND = re.compile(r"(?:\b[Oo]n (?P<node>\S+): )?\bclusterctl (?P<word>[a-z-]+)")  # fixed format
 _JOURNAL = re.compile(r"(?:\bon (?P<node>\S+): )?journalctl -u clusterd(?![\w-])(?: --grep (?P<word>\w+))?")
@@ -47,7 +48,7 @@ def _without_daemon(ui: Terminal, error: NoDaemon, reason: str) -> str:
     """Return how to start the host's own daemon, join a cluster or use a lab, or which file needs a repair first."""
     is_stopped = reason in ("not_started", "exited") or ui.node
     if is_stopped and (node := ui.stopped_node()) and (damaged := node.hint()):
-        return damaged
+        return printable(damaged)
     if "CLUSTERD_SOCKET" in os.environ or ui.socket_path or ui.node:
         return error.hint
     hint, as_root = error.hint, " as root" if os.geteuid() else ""
@@ -71,26 +72,6 @@ def _without_quorum(ui: Terminal) -> str:
             return f"nothing was changed; {regain_quorum(client.status())}"
     except ClientError:
         return ""
-
-
-def regain_quorum(status: Status) -> str:
-    """Return what makes changes possible again on a node that has refused one."""
-    from clusterd.text import join_names
-
-    away = [node["name"] for node in status["nodes"] if not node["online"] and not node["local"]]
-    if status["cluster"].get("removed"):
-        return "this node was removed from the cluster, so run the command on a member"
-    gives_way = next((node.get("gives_way") for node in status["nodes"] if node["local"]), None)
-    if gives_way == "disk_recovering":
-        return "this node returns within a minute, so try again"
-    if gives_way:
-        return "free some space on this node, or repair the disk; `clusterctl status` shows more"
-    if status["quorum"]["quorate"] and status["store"]["writable"]:
-        return "the node has its quorum again, so try again"
-    if status["quorum"]["quorate"] or not away:
-        return "run `clusterctl status` to see why"
-    they = "it is" if len(away) == 1 else "they are"
-    return f"bring back {join_names(away)}, or if {they} lost for good, run `clusterctl recover`"
 
 
 def adapt_commands(ui: Terminal, text: str) -> str:

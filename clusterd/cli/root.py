@@ -53,7 +53,7 @@ COMMANDS: dict[str, str | Group] = {
     "restore": ".cluster.restore:restore",
     "recover": ".cluster.recover:recover",
     # This host
-    "web": ".web.link:link",
+    "web": ".access.web_link:web",
     "manual": ".manual_pages:write_all",
     "completion": ".complete:script",
     "install": ".cluster.host:install",
@@ -83,7 +83,7 @@ COMMANDS: dict[str, str | Group] = {
     ),
     "arbiter": Group(
         "Manage the arbiter, which decides who continues alone.",
-        {"setup": ".cluster.qdevice:setup", "status": ".cluster.qdevice:status", "remove": ".cluster.qdevice:remove"},
+        {"setup": ".cluster.arbiter:setup", "status": ".cluster.arbiter:status", "remove": ".cluster.arbiter:remove"},
     ),
     "config": Group(
         "Show and change the configuration, corosync.conf.",
@@ -102,7 +102,6 @@ COMMANDS: dict[str, str | Group] = {
             "cat": ".files.files:cat",
             "edit": ".files.edit:edit",
             "ls": ".files.files:ls",
-            "tree": ".files.tree:tree",
             "grep": ".files.grep:grep",
             "stat": ".files.files:stat",
             "rm": ".files.files:rm",
@@ -128,22 +127,22 @@ COMMANDS: dict[str, str | Group] = {
     ),
     "value": Group(
         "Share status values with all nodes.",
-        {"get": ".shared.log_and_values:get", "set": ".shared.log_and_values:set_value"},
+        {"get": ".shared.status_values:get", "set": ".shared.status_values:set_"},
     ),
     "user": Group(
         "Manage the users of the web interface.",
         {
-            "add": ".web.users:add",
-            "list": ".web.users:list_",
-            "password": ".web.users:password",
-            "enable-totp": ".web.totp:enable",
-            "reset-totp": ".web.totp:reset",
-            "remove": ".web.users:remove",
+            "add": ".access.users:add",
+            "list": ".access.users:list_",
+            "password": ".access.users:password",
+            "enable-totp": ".access.users:enable_totp",
+            "reset-totp": ".access.users:reset_totp",
+            "remove": ".access.users:remove",
         },
     ),
     "api-token": Group(
         "Manage access to the HTTP API.",
-        {"create": ".web.tokens:create", "list": ".web.tokens:list_", "remove": ".web.tokens:remove"},
+        {"create": ".access.tokens:create", "list": ".access.tokens:list_", "remove": ".access.tokens:remove"},
     ),
     "certificate": Group(
         "Use your own certificates for HTTPS.",

@@ -18,7 +18,7 @@ from clusterd.control.codes import DEFAULT_SOCKET
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from clusterd.cli.cluster.damaged_files import StoppedNode
+    from clusterd.admin.stopped_node import StoppedNode
     from clusterd.client import Client
 
 
@@ -91,10 +91,10 @@ class Terminal:
         if not own and not self.node:
             return None
         try:
-            from clusterd.cli.cluster.damaged_files import StoppedNode
+            from clusterd.admin.stopped_node import StoppedNode
         except ModuleNotFoundError:  # this host has only the arbiter
             return None
-        return StoppedNode(self)
+        return StoppedNode(self.lab_name, self.node)
 
     def client(self) -> Client:
         """Return a client for the daemon.

@@ -26,6 +26,7 @@ class FakePast:
             {**change, "time": 1.0, "size": None, "gap": change["revision"] == 1}
             for change in reversed(self.files.changes)
             if any(f"{name}/".startswith(f"{path}/" if path else "") for name in (change["path"], change["to"]) if name)
+            or (change["op"] == "rm" and path.startswith(f"{change['path']}/"))
         ]
         return {"path": path, "revision": self.files.revision, "changes": rows[:limit], "more": len(rows) > limit}
 

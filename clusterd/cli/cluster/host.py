@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
 from clusterd.cli.steps import Steps
+from clusterd.cli.terminal import Terminal
 from clusterd.client import Conflict
 from clusterd.control.codes import DEFAULT_SOCKET
 
@@ -127,7 +128,7 @@ def _target(context: CommandContext) -> InstallTarget:
     return target
 
 
-def checked_paths(context: CommandContext) -> NodePaths:
+def checked_paths(context: Terminal) -> NodePaths:
     """Return the paths of this host's node. Raises Denied if the user may not manage it."""
     from clusterd.state.node_paths import node_paths
 

@@ -1,264 +1,105 @@
-"""`recover`: restores a cluster that has permanently lost its majority, or whose stores are damaged.
+"""`recover`: resumes operation after nodes or their files were lost.
 
-The command first shows the remaining nodes and the writes that may be lost. An operator confirms the recovery by typing
-the cluster's name. A script confirms it by passing the revision printed by --dry-run. The daemon refuses to recover if
-the revision or the members have changed in the meantime.
+An operator confirms the recovery by typing the cluster's name. A script passes the revision that --dry-run prints.
 """
 
 from __future__ import annotations
 
 import sys
-import textwrap
-import time
-from collections.abc import Iterable, Iterator, Sized
 from typing import TYPE_CHECKING
 
-from clusterd.cli.context import CommandContext
+import click
+
+from clusterd.cli.declare import command
+from clusterd.cli.hints import adapt_commands
 from clusterd.cli.output import printable
-from clusterd.client import Conflict, Failed, NoDaemon, UsageError
-from clusterd.text import join_names, plural
+from clusterd.cli.steps import confirm
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import REVISION
+from clusterd.client import Failed, NoDaemon, UsageError
 
 if TYPE_CHECKING:
-    from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery
+    from clusterd.admin.stopped_node import StoppedNode
+    from clusterd.control.responses.recovery import Recovery
+    from clusterd.state.damage import Damage
 
-_WIDTH = 79
-_NOTHING = "There is nothing to recover: a majority of the nodes is online and synced."
+CONFIRMED = 0
+"""The value of --yes that confirms a loss in damaged files. Without a daemon there is no revision."""
 
 
-def recover(context: CommandContext) -> int:
-    """Show the situation, ask for confirmation, and recover. Return 1 if any steps remain."""
-    from clusterd.cli.hints import regain_quorum
-    from clusterd.health.problems import gives_way
+@command
+@click.option("--dry-run", is_flag=True, help="show the situation and the plan without changing anything")
+@click.option("--yes", metavar="REVISION", type=REVISION, help="do not ask for confirmation; --dry-run prints REVISION")
+def recover(ui: Terminal, dry_run: bool, yes: int | None) -> int:
+    """Resume operation after nodes or their files were lost.
 
-    revision, dry_run = context["yes"], context["dry-run"] or False
-    asks = revision is None and not dry_run
+    Run this on the node whose files you want to keep. It shows the remaining nodes
+    and asks for confirmation. It then lowers the expected votes, makes this node's
+    files authoritative and removes the missing nodes. The missing nodes must be
+    switched off and stay off until they are reinstalled. If the command is
+    interrupted, run it again to continue. If two histories conflict, this node's is
+    kept and the other is quarantined. If this node's store is damaged, all that is
+    readable in it is kept, and the command says what may be missing. If clusterd
+    cannot start because another file is damaged, the command repairs it and starts
+    clusterd.
+    """
+    from clusterd.admin import recovery
+    from clusterd.cli.cluster.recovery_text import describe_result, describe_situation
+
     try:
-        with context.client() as client:
+        with ui.client() as client:
             client.quorum()
     except NoDaemon:
-        from clusterd.cli.cluster import damaged_files
-
-        node = context.stopped_node()
+        node = ui.stopped_node()
         if node is None or not (found := node.find_damage()):
             raise
-        return damaged_files.recover(context, node, found)
-    with context.client() as client:
-        if gives_way(status := client.status()):
-            text = "this node has left the others because of its disk, so there is nothing to recover from here"
-            raise Failed(text, f"nothing was changed; {regain_quorum(status)}")
-        seen = client.recovery()
-        if dry_run or not seen["needed"]:
-            context.print_answer(seen, lambda: "\n".join(_situation(seen, dry_run)))
+        _repair(ui, node, found, dry_run, yes == CONFIRMED)
+        return 0
+    with ui.client() as client:
+        plan = recovery.plan_recovery(client)
+        situation = "\n".join(describe_situation(plan, dry_run))
+        if dry_run or not plan["needed"]:
+            ui.print_answer(plan, lambda: situation)
             return 0
-        if not context.json:
-            context.print("\n".join(_situation(seen, dry_run)))
-        if obstacle := _obstacle(seen):
-            raise Failed(obstacle, "nothing was changed", seen["node_id"])
-        if asks and (context.json or not (sys.stdin and sys.stdin.isatty())):
-            raise UsageError(
-                "cannot ask for confirmation without a terminal", f"to confirm, add --yes {seen['revision']}"
-            )
-        if asks and not _confirmed(seen["cluster"]):
-            raise Failed("not confirmed", "nothing was changed", seen["node_id"])
-        if not asks and revision != seen["revision"]:
-            text = f"the files are at revision {seen['revision']}, not {revision}"
-            hint = "nothing was changed; check again with --dry-run"
-            raise Conflict(text, hint, seen["node_id"], current_revision=seen["revision"])
-        answer = client.recover(seen)
-    context.print_answer(answer, lambda: "\n".join(_result(answer)))
-    return 1 if answer["remaining"] else 0
+        ui.print_note(situation)
+        recovery.check_possible(plan)
+        result = recovery.recover_cluster(client, plan, _ask(ui, plan) if yes is None else yes)
+    ui.print_answer(result, lambda: "\n".join(describe_result(result)))
+    return 1 if result["remaining"] else 0
 
 
-def _confirmed(cluster: str) -> bool:
-    sys.stderr.write(f"To confirm, type the name of the cluster ({printable(cluster)}): ")
+def _ask(ui: Terminal, plan: Recovery) -> int:
+    """Ask for the cluster's name, and return the confirmed revision. Raises Failed and UsageError."""
+    if ui.json or not (sys.stdin and sys.stdin.isatty()):
+        raise UsageError("cannot ask for confirmation without a terminal", f"to confirm, add --yes {plan['revision']}")
+    sys.stderr.write(f"To confirm, type the name of the cluster ({printable(plan['cluster'])}): ")
     sys.stderr.flush()
-    return sys.stdin.readline().strip() == cluster
+    if sys.stdin.readline().strip() != plan["cluster"]:
+        raise Failed("not confirmed", "nothing was changed", plan["node_id"])
+    return plan["revision"]
 
 
-def _obstacle(seen: Recovery) -> str:
-    """Return the reason this node cannot run the recovery now, or ""."""
-    alive = [missing for missing in seen["missing"] if missing["answers"]]
-    if alive:
-        verb, pronoun = ("responds", "it") if len(alive) == 1 else ("respond", "them")
-        return f"{_names(alive)} still {verb} on the network: switch {pronoun} off, or reconnect {pronoun}"
-    return seen["refused"] or ""
+def _repair(ui: Terminal, node: StoppedNode, found: list[Damage], dry_run: bool, confirmed: bool) -> None:
+    """Repair the files and start the daemon. A repair that loses something needs a confirmation."""
+    from clusterd.admin.stopped_node import check_repairable
+
+    has_loss, lines = any(one.loss for one in found), [_describe(one) for one in found]
+    if not dry_run:
+        check_repairable(found)
+        if has_loss:
+            ui.print_note("\n".join(lines))
+            confirm("Continue without this state? (yes/no)", confirmed, f"--yes {CONFIRMED}")
+        missing = "Some state may be missing, as listed above." if has_loss else "Nothing is missing."
+        lines = [f"{missing} Check the cluster: clusterctl status"]
+    elif all(one.content is not None for one in found):
+        lines.append("To repair this and start clusterd, run: clusterctl recover" + f" --yes {CONFIRMED}" * has_loss)
+    result = node.repair(found, dry_run=dry_run, report=ui)
+    ui.print_answer(result, lambda: adapt_commands(ui, "\n".join(lines)))
 
 
-# --- text ------------------------------------------------------------------------------------------------------------
-
-
-def _situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
-    """Yield the lines shown before the confirmation: nodes, possible losses and the plan."""
-    if not seen["needed"]:
-        yield _NOTHING
-        return
-    listed, online = len(seen["missing"]) + len(seen["members"]), len(seen["members"])
-    yield f"Cluster {printable(seen['cluster'])}: {online} of {listed} nodes {'is' if online == 1 else 'are'} online."
-    if seen["reason"]:
-        yield from _wrapped(f"{seen['reason'][0].upper()}{seen['reason'][1:]}.")
-    if seen["removed"]:
-        nodes = _joined([f"node {node}" for node in seen["removed"]])
-        counts = "was removed but still counts" if len(seen["removed"]) == 1 else "were removed but still count"
-        yield from _wrapped(f"{nodes[0].upper()}{nodes[1:]} {counts} toward the majority that must hold the files.")
-    yield ""
-    for missing in seen["missing"]:
-        yield from _wrapped(_missing(missing), "  missing  ", " " * 11)
-    for copy in seen["copies"]:
-        yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
-    yield ""
-    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen))):
-        yield from _wrapped(paragraph)
-        yield ""
-    if obstacle := _obstacle(seen):
-        yield from _wrapped(f"Recovery is not possible now: {obstacle}.")
-        return
-    yield f"clusterctl recover {'would' if dry_run else 'will'}:"
-    for number, step in enumerate(_plan(seen), 1):
-        yield from _wrapped(f"{number}. {step}", "  ", "     ")
-    if seen["missing"]:
-        yield ""
-        names = _names(seen["missing"])
-        yield from _wrapped(
-            f"Make sure that {names} {_is(seen['missing'])} switched off and will stay off until reinstalled. "
-            "A node that has only lost its connection is still running and may continue on its own."
-        )
-    if dry_run:
-        yield f"\nTo recover without confirmation, run: clusterctl recover --yes {seen['revision']}"
-
-
-def _missing(missing: Missing) -> str:
-    """Describe a missing node."""
-    last = f"last seen {_time(missing['last_heard'])}" if missing["last_heard"] else "not seen since clusterd started"
-    text = "responds on the network" if missing["answers"] else last
-    if missing["ahead"]:
-        text += ", had writes that no online node has"
-    return f"{printable(missing['name'])}: {text}"
-
-
-def _copy(copy: Copy, seen: Recovery) -> str:
-    """Describe the files on an online node."""
-    wrote = f", last write {_time(copy['last_write'])}" if copy["last_write"] else ""
-    later = copy.get("unsettled")
-    more = f", {plural(later, 'later write')} not yet committed" if later else ""
-    text = f"revision {copy['revision']}{wrote}{more}, epoch {copy['epoch'] or '-'}"
-    if not copy["reliable"]:
-        text = f"damaged, readable up to {text}" if copy["log_index"] else "no readable files"
-        text += ", but files are missing" * bool(copy["log_index"] and copy.get("partial"))
-    elif copy["id"] != seen["node_id"]:
-        text += ", identical files" if copy["same"] else ", different files"
-    return f"{printable(copy['name'])}{' (this node)' * (copy['id'] == seen['node_id'])}: {text}"
-
-
-def _damage(seen: Recovery) -> str:
-    """Describe what this node's damaged store may lack, and which other damaged stores have later writes."""
-    own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
-    sentences = []
-    if loss := seen.get("loss"):
-        sentences.append(f"The store of {printable(seen['node_name'])} is damaged: {printable(loss)}.")
-        if own is not None and own["last_write"]:
-            sentences.append(f"Any write after {_time(own['last_write'])} may be missing.")
-    if later := _damaged_and_later(seen):
-        sentences.append(f"The damaged store of {_joined(later)} has later writes, which this node lacks.")
-    return " ".join(sentences)
-
-
-def _damaged_and_later(seen: Recovery) -> list[str]:
-    """Return the nodes whose damaged stores have a longer log than this node."""
-    own = max((copy["log_index"] for copy in seen["copies"] if copy["id"] == seen["node_id"]), default=0)
-    return [copy["name"] for copy in seen["copies"] if not copy["reliable"] and copy["log_index"] > own]
-
-
-def _loss(seen: Recovery) -> str:
-    """Describe which writes may be lost."""
-    if seen["alarm"]:
-        return (
-            "There are two histories, each with writes acknowledged by a majority. Only one can be kept: that of this "
-            f"node, {printable(seen['node_name'])}. The other is quarantined on the nodes that have it (clusterctl fs "
-            "discarded). To keep the other one instead, run this command on one of those nodes."
-        )
-    known_as = {node["id"]: node["name"] for node in (*seen["missing"], *seen["copies"])}
-    if (seen.get("loss") or _damaged_and_later(seen)) and not seen["missing"] and not seen["removed"]:
-        return "Damaged stores are quarantined on their nodes: clusterctl fs discarded."
-    names = _joined([known_as.get(node, f"node {node}") for node in seen["gone"]])
-    if seen["may_be_lost"]:
-        own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
-        since = f" after {_time(own['last_write'])}" if own and own["last_write"] else ""
-        ahead = [missing for missing in seen["missing"] if missing["ahead"]]
-        known = f"{_names(ahead)} definitely had such writes." if ahead else "No such writes are known."
-        return (
-            f"Writes may be lost: {names} made up a majority of the data holders, so they may have acknowledged "
-            f"writes{since} that no online node has. {known} If a missing node returns with its old disk, such writes "
-            "are quarantined there."
-        )
-    if names:
-        return (
-            f"No write acknowledged by a majority is lost: {names} had no majority without the online nodes. Writes "
-            "that a missing node made alone, with two_node or after a manual override, are quarantined if it returns."
-        )
-    return "No writes are known to be lost."
-
-
-def _revival(seen: Recovery) -> str:
-    """Warn that lost writes may have withdrawn access. No online node can tell which."""
-    if not (seen["alarm"] or seen["may_be_lost"] or seen.get("loss") or _damaged_and_later(seen)):
-        return ""
-    return (
-        "If a lost write revoked a user or an API token, or changed a password, the old secret is valid again. "
-        "Afterwards, check `clusterctl user list` and `clusterctl api-token list`."
-    )
-
-
-def _plan(seen: Recovery) -> Iterator[str]:
-    """Yield the steps of the recovery."""
-    arbiter = seen.get("arbiter")
-    if arbiter == "connected":
-        yield "have the arbiter record that these files count from now on, so that it votes for this node"
-    elif not seen["quorate"]:
-        yield "lower the expected votes to those of the online nodes, so that these nodes become quorate"
-    yield f"make the {'readable ' * bool(seen.get('loss'))}files of {printable(seen['node_name'])} authoritative"
-    if seen["missing"]:
-        keys = "its" if len(seen["missing"]) == 1 else "their"
-        yield f"remove {_names(seen['missing'])} from the configuration and invalidate {keys} keys"
-    if arbiter == "lost":
-        yield "remove the arbiter, because it cannot record the recovery"
-    elif seen.get("removes_arbiter"):
-        yield "remove the arbiter, whose votes would prevent that. Afterwards, run `clusterctl qdevice setup` again"
-
-
-def _result(answer: Recovered) -> Iterator[str]:
-    """Yield the completed and the remaining steps."""
-    for step in answer["done"]:
-        yield f"done     {printable(step['text'])}"
-    for step in answer["remaining"]:
-        yield from _wrapped(f"pending  {printable(step['text'])}", "", "         ")
-    if loss := answer.get("loss"):
-        yield from _wrapped(f"Check the files, because the store was damaged: {printable(loss)}.")
-    if answer["remaining"]:
-        yield "To complete the recovery, remove each of these nodes: clusterctl delnode NAME"
-    elif any(step["what"] == "nodes" for step in answer["done"]):
-        yield "The cluster has been recovered. Add new nodes before another one fails."
-    else:
-        yield "The cluster has been recovered."
-
-
-def _names(nodes: Iterable[Missing]) -> str:
-    return _joined([node["name"] for node in nodes])
-
-
-def _joined(names: list[str]) -> str:
-    return printable(join_names(names, limit=len(names)))
-
-
-def _is(nodes: Sized) -> str:
-    return "is" if len(nodes) == 1 else "are"
-
-
-def _time(then: float | None) -> str:
-    """Format a Unix time, omitting today's date."""
-    when = time.localtime(then)
-    today = when[:3] == time.localtime()[:3]
-    return time.strftime("%H:%M:%S" if today else "%Y-%m-%d %H:%M:%S", when)
-
-
-def _wrapped(text: str, first: str = "", then: str = "") -> list[str]:
-    return textwrap.wrap(text, _WIDTH, initial_indent=first, subsequent_indent=then, break_on_hyphens=False)
+def _describe(one: Damage) -> str:
+    if one.content is None:
+        return printable(f"{one.text}: {one.hint()}")
+    if one.loss:
+        return f"{printable(one.text)}.\n  May be missing: {one.loss}."
+    return printable(f"{one.text}. It can be {f'restored from {one.source}' if one.source else 'replaced'}.")

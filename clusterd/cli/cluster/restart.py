@@ -1,141 +1,31 @@
-"""`restart`: restarts this node's services when the other nodes keep quorum without it.
-
-A lock lets only one node restart at a time. It ends when the daemon stops, before the node is back. So the next node
-also waits until the remaining nodes can form a quorum from stores that are up to date.
-"""
+"""`node restart`: restarts this node's services when the other nodes keep quorum without it."""
 
 from __future__ import annotations
 
-import time
-from contextlib import ExitStack
-from typing import TYPE_CHECKING
+import click
 
-from clusterd.cli.context import CommandContext
-from clusterd.client import Client, Conflict, Failed, NoQuorum, Timeout, UsageError
+from clusterd.cli.declare import command
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import SECONDS, Value
 
-if TYPE_CHECKING:
-    from clusterd.control.responses.status import Status
-    from clusterd.state.node_paths import NodePaths
-    from quorum.options import QuorumOptions
-
-LOCK = "restart"
-_INTERVAL = 0.5  # seconds between two checks of the other nodes
-_DLM_GROUP = "dlm:controld"
-_NOT_WORTH_WAITING = ("votes", "no_writes", "level", "foreign_arbiter", "arbiter_unknown")
-"""The obstacles (clusterd/node/tolerance.py) that waiting does not remove. Some end only with the restart."""
+_WAIT = Value(lambda text: None if text == "never" else SECONDS.parse(text))
 
 
-def restart(context: CommandContext) -> int:
-    from clusterd.admin.processes import service
+@command
+@click.option("--wait", metavar="S", type=_WAIT, default="600", help="give up after S seconds (exit 124); default: 600")
+def restart(ui: Terminal, wait: float | None) -> None:
+    """Restart this node's services when the cluster can spare it.
+
+    Run it on all nodes at once, for example after an update: they restart one
+    after the other, and only while the remaining nodes keep quorum. If a missing
+    node makes that impossible, the command waits for it: with `--wait never`,
+    without a limit, as the Debian package does after an upgrade. While DLM runs
+    on this node, it exits with 6.
+    """
+    from clusterd.admin.restart import restart_node
     from clusterd.cli.cluster.host import checked_paths
 
-    where = checked_paths(context)
-    wait: float | None = context["wait"]
-    with context.client() as client, ExitStack() as held:
-        _check_dlm(client)
-        _check_disk(client, where)
-        _wait_for_turn(client, held, None if wait is None else time.monotonic() + wait)
-        _check_dlm(client)  # the wait may have taken hours
-        _check_disk(client, where)
-        started = service.restart(where)
-    text = f"clusterd was restarted, pid {started.pid}"
-    context.print_answer({"pid": started.pid, "systemd": started.systemd, "changed": [text]}, lambda: text)
-    return 0
-
-
-def _check_dlm(client: Client) -> None:
-    """Raise Conflict if dlm_controld is connected. It would exit and abandon its locks, so the node would be fenced."""
-    try:
-        connected = client.programs()["connected"]
-    except UsageError:  # a daemon of version 0.2.0 does not serve such programs
-        return
-    if any(program["group"] == _DLM_GROUP for program in connected):
-        raise Conflict(
-            "dlm_controld does not survive a restart of clusterd, and this node would be fenced; nothing was changed",
-            "stop everything that uses DLM on this node, then run systemctl stop dlm",
-        )
-
-
-def _check_disk(client: Client, where: NodePaths) -> None:
-    """Raise Conflict if the daemon cannot write to its disk. It needs the disk to start, but not to keep running."""
-    from clusterd.host import disk_probe
-
-    text = "this node cannot write to its disk, so it could not join again"
-    hint = "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`"
-    if client.status()["store"]["state"] == "disk_error":
-        raise Conflict(f"{text}; nothing was changed", hint)
-    try:
-        disk_probe.time_writes(where.state, 1)  # an idle daemon may not have noticed yet
-    except Failed as error:
-        raise Conflict(f"{text} ({error.message}); nothing was changed", hint) from None
-
-
-def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> None:
-    """Take the lock, and wait until the cluster can do without this node. Without quorum, do nothing.
-
-    held: keeps the lock until the daemon stops.
-    Raises Timeout.
-    """
-    from clusterd.admin.active_config import load_active_config
-
-    while _has_quorum(status := client.status()):
-        left = None if deadline is None else max(0.001, deadline - time.monotonic())
-        lease = client.lease(LOCK, text="clusterctl restart", wait=left)
-        try:
-            held.enter_context(lease)
-        except NoQuorum as error:  # a quorate node whose store is read-only
-            if deadline is not None and time.monotonic() >= deadline:
-                raise Timeout(f"{error.message}; nothing was changed", "run clusterctl status") from None
-            time.sleep(_INTERVAL)
-            continue
-        while not lease.lost:
-            status = client.status()
-            missing = find_missing(status, load_active_config(client, status["node"]["id"]).quorum)
-            if not missing:
-                return
-            if deadline is not None and time.monotonic() >= deadline:
-                text = f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}"
-                raise Timeout(
-                    f"{text}; nothing was changed",
-                    "see `clusterctl status`; to restart anyway, run `clusterctl stop` and `clusterctl start`",
-                )
-            time.sleep(_INTERVAL)
-
-
-def _has_quorum(status: Status) -> bool:
-    return status["quorum"]["quorate"] and "Forced" not in status["quorum"]["flags"]
-
-
-def missing_nodes(status: Status) -> list[str]:
-    """Return which nodes are offline, and then which ones are not up to date; or else the arbiter's trouble."""
-    from clusterd.health.may_fail import describe_obstacle
-
-    current = set(status["store"]["durable_on"])
-    missing = [f"{node['name']} is offline" for node in status["nodes"] if not node["online"]]
-    behind = [node["name"] for node in status["nodes"] if node["online"] and node["id"] not in current]
-    missing += [f"{name} is not up to date" for name in behind]
-    return missing or [describe_obstacle(status)] * _is_worth_waiting(status)
-
-
-def _is_worth_waiting(status: Status) -> bool:
-    return "tolerance" in status and status["tolerance"]["obstacle"] not in _NOT_WORTH_WAITING
-
-
-def find_missing(status: Status, options: QuorumOptions) -> list[str]:
-    """Return what has to change before this node may restart, or an empty list if it may restart now.
-
-    It may also restart if waiting would not help: all nodes are online and up to date, and the arbiter works.
-    """
-    from clusterd.health.verdict import cluster_state
-    from quorum.what_if import QuorumForecast
-
-    current, missing = set(status["store"]["durable_on"]), missing_nodes(status)
-    if "may_fail" in status and status["node"]["id"] in status["may_fail"]["nodes"]:
-        return []
-    if _is_worth_waiting(status):
-        return missing
-    state = cluster_state(status, options)
-    others = [node for node in state.votes if node in current and node != status["node"]["id"]]
-    if missing and others and QuorumForecast(options, state, str).after_membership(others).quorate:
-        return []
-    return missing
+    paths = checked_paths(ui)
+    with ui.client() as client:
+        result = restart_node(client, paths, wait)
+    ui.print_answer(result, lambda: result["changed"][0])

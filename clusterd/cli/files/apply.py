@@ -13,8 +13,11 @@ import shlex
 from pathlib import Path
 from typing import Any
 
-from clusterd.cli.context import CommandContext
-from clusterd.cli.files.files import read_content, write_options
+from clusterd.cli import options
+from clusterd.cli.declare import argument, command
+from clusterd.cli.files.files import read_content
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import LOCAL_FILE
 from clusterd.client import Failed, UsageError
 from clusterd.text import plural
 
@@ -27,28 +30,37 @@ _WORDS = {
 }
 
 
-def apply(context: CommandContext) -> int:
+@command
+@argument("file", "file with one change per line; stdin if omitted or `-`", LOCAL_FILE, required=False)
+@options.write_timeout
+@options.operation_id
+def apply(ui: Terminal, file: str | None, timeout: float, operation_id: str | None) -> None:
+    """Apply several changes atomically.
+
+    Each line is `put PATH FILE`, `mkdir PATH`, `mv FROM TO` or `rm [-r] PATH`.
+    Lines are applied in order. With `if PATH REVISION`, nothing is changed (exit 6)
+    unless PATH has this revision; revision 0 means that it must not exist. The data
+    cannot exceed 256 KiB.
+    """
     try:
-        text = read_content(context["FILE"]).decode()
+        text = read_content(file).decode()
     except UnicodeDecodeError:
         raise UsageError("the list of changes is not a text file") from None
     conditions: dict[str, int] = {}
     parts: list[dict[str, Any]] = []
-    for number, line in enumerate(text.splitlines(), 1):
+    for position, line in enumerate(text.splitlines(), 1):
         try:
             words = shlex.split(line, comments=True)
             if words:
                 _parse(words, conditions, parts)
         except (ValueError, OSError) as error:
             reason = error.strerror if isinstance(error, OSError) else error
-            raise UsageError(f"line {number}: {line.strip()[:80]}: {reason}", "nothing was changed") from None
+            raise UsageError(f"line {position}: {line.strip()[:80]}: {reason}", "nothing was changed") from None
     if not parts:
         raise Failed("the list contains no changes", "clusterctl fs apply --help")
-    with context.client() as client:
-        done = client.transaction(parts, conditions, **write_options(context))
-    changes = plural(len(parts), "change")
-    context.print_answer(done, lambda: f"{changes} made at revision {done['revision']}")
-    return 0
+    with ui.client() as client:
+        done = client.transaction(parts, conditions, timeout=timeout, operation_id=operation_id)
+    ui.print_answer(done, lambda: f"{plural(len(parts), 'change')} made at revision {done['revision']}")
 
 
 def _parse(words: list[str], conditions: dict[str, int], parts: list[dict[str, Any]]) -> None:

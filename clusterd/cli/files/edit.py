@@ -10,11 +10,13 @@ import sys
 from shlex import quote
 from typing import TYPE_CHECKING, NamedTuple
 
-from clusterd.cli.context import CommandContext
+from clusterd.cli import options
+from clusterd.cli.declare import command
 from clusterd.cli.files.editor import PrivateCopy
-from clusterd.cli.files.files import written_line
+from clusterd.cli.files.files import path_argument, written_line
 from clusterd.cli.output import print_error, printable
 from clusterd.cli.steps import is_interactive
+from clusterd.cli.terminal import Terminal
 from clusterd.client import Conflict, NoQuorum, NotFound
 from clusterd.control.codes import USUAL_HINTS
 
@@ -31,20 +33,30 @@ class Version(NamedTuple):
     data: bytes
 
 
-def edit(context: CommandContext) -> int:
+@command
+@path_argument
+@options.write_timeout
+def edit(ui: Terminal, path: str, timeout: float) -> None:
+    """Edit or create a file in your editor.
+
+    Uses $VISUAL, $EDITOR or an installed editor. If the editor exits with an error,
+    nothing is written. If the file has been changed in the meantime, you are asked
+    what to do; without a terminal, the command exits with 6. If your text cannot be
+    written, a private copy is kept and the error message shows its path.
+    """
     for number in (signal.SIGTERM, signal.SIGHUP):  # also remove or report the private copy after these signals
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, signal.default_int_handler)
-    with context.client() as client:
+    with ui.client() as client:
         _check_writable(client)
-        seen = _read(client, context["PATH"])
+        seen = _read(client, path)
         with PrivateCopy(seen.path.rpartition("/")[2], seen.data) as copy:
             client.close()  # no connection is needed while the user edits
             copy.edit()
-            seen, written = _save(client, copy, seen, context["timeout"])
+            seen, written = _save(client, copy, seen, timeout)
     if written is not None:
-        context.print_answer({**written, "changed": True}, lambda: written_line(written))
-        return 0
+        ui.print_answer({**written, "changed": True}, lambda: written_line(written))
+        return
     answer = {
         "path": seen.path,
         "revision": seen.revision,
@@ -53,8 +65,7 @@ def edit(context: CommandContext) -> int:
         "changed": False,
     }
     outcome = "unchanged" if seen.revision else "empty, not created"
-    context.print_answer(answer, lambda: f"{printable(seen.path)}  {outcome}")
-    return 0
+    ui.print_answer(answer, lambda: f"{printable(seen.path)}  {outcome}")
 
 
 def _save(client: Client, copy: PrivateCopy, seen: Version, timeout: float) -> tuple[Version, Written | None]:

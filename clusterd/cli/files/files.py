@@ -2,181 +2,201 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import io
 import os
 import sys
 from collections.abc import Mapping
-from itertools import chain, dropwhile, takewhile
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-from clusterd.cli.context import CommandContext
+import click
+
+from clusterd.admin.files import changes, search
+from clusterd.cli import options
+from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error, printable
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import LOCAL_FILE, REVISION, TREE_PATH
 from clusterd.client import Failed, UsageError
-from clusterd.text import plural
+from clusterd.text import label_list, plural
 
 if TYPE_CHECKING:
-    from clusterd.client import Client
-    from clusterd.control.responses.files import Changed, Listing, Written
+    from clusterd.control.responses.files import Entry, Written
+
+_PATH = "path in the cluster's file tree; a leading / is optional"
+path_argument = argument("path", _PATH, TREE_PATH)
+optional_path = argument("path", _PATH, TREE_PATH, required=False, default="")
+_file = argument("file", "file with the new content; stdin if omitted or `-`", LOCAL_FILE, required=False)
 
 
-def put(context: CommandContext) -> int:
-    data = read_content(context["FILE"])
-    with context.client() as client:
-        if context["lock"]:
-            written = _put_locked(client, context, data)
+@command
+@path_argument
+@_file
+@click.option("--lock", metavar="NAME", help="under `lock run NAME`: fail if the lock has been lost")
+@options.write_timeout
+@options.operation_id
+def put(ui: Terminal, path: str, file: str | None, lock: str | None, timeout: float, operation_id: str | None) -> None:
+    """Write a file on all nodes.
+
+    The parent directory must exist. Without quorum, the write is refused within a
+    second and nothing changes (exit 4). If the outcome is unknown (exit 5), run
+    `fs outcome ID`, or repeat the command with --id ID. The write is never applied
+    twice.
+    """
+    data, token = read_content(file), os.environ.get("CLUSTERD_LOCK_TOKEN", "")
+    with ui.client() as client:
+        if not lock:
+            written = client.put(path, data, timeout=timeout, operation_id=operation_id)
+        elif token.isdecimal():
+            written = changes.put_locked(
+                client, path, data, lock, int(token), timeout=timeout, operation_id=operation_id
+            )
         else:
-            written = client.put(context["PATH"], data, **write_options(context))
-    context.print_answer(written, lambda: written_line(written))
-    return 0
+            raise UsageError("--lock: CLUSTERD_LOCK_TOKEN is not set", "run this command under `clusterctl lock run`")
+    ui.print_answer(written, lambda: written_line(written))
 
 
-def _put_locked(client: Client, context: CommandContext, data: bytes) -> Written:
-    """Write the file only if the lock has had no other holder since `lock run` started this process."""
-    token = os.environ.get("CLUSTERD_LOCK_TOKEN", "")
-    if not token.isdecimal():
-        raise UsageError("--lock: CLUSTERD_LOCK_TOKEN is not set", "run this command under `clusterctl lock run`")
-    part = {"op": "put", "path": context["PATH"], "data": data}
-    done = client.transaction([part], {f"priv/lease/{context['lock']}": int(token)}, **write_options(context))
-    path = context["PATH"].strip("/")
-    return {"path": path, "revision": done["revision"], "size": len(data), "durable_on": done["durable_on"]}
+@command
+@path_argument
+@_file
+@click.option(
+    "--revision",
+    metavar="R",
+    type=REVISION,
+    required=True,
+    help="expected revision of the file, or 0 if it must not exist",
+)
+@options.write_timeout
+@options.operation_id
+def cas(ui: Terminal, path: str, file: str | None, revision: int, timeout: float, operation_id: str | None) -> None:
+    """Write a file only if it is unchanged, else exit 6.
+
+    The parent directory must exist. Without quorum, the write is refused within a
+    second and nothing changes (exit 4). If the outcome is unknown (exit 5), run
+    `fs outcome ID`, or repeat the command with --id ID. The write is never applied
+    twice.
+    """
+    data = read_content(file)
+    with ui.client() as client:
+        written = client.cas(path, data, revision, timeout=timeout, operation_id=operation_id)
+    ui.print_answer(written, lambda: written_line(written))
 
 
-def cas(context: CommandContext) -> int:
-    data = read_content(context["FILE"])
-    with context.client() as client:
-        written = client.cas(context["PATH"], data, context["revision"], **write_options(context))
-    context.print_answer(written, lambda: written_line(written))
-    return 0
-
-
-def cat(context: CommandContext) -> int:
-    """Print a file, or one of the special files of the mounted tree."""
-    name = context["PATH"].strip("/")
-    with context.client() as client:
-        if name.startswith(".") and _special(name):
+@command
+@path_argument
+@click.option("--linearizable", is_flag=True, help="include every write that has already been acknowledged")
+@options.write_timeout
+def cat(ui: Terminal, path: str, linearizable: bool, timeout: float) -> None:
+    """Print a file."""
+    name = path.strip("/")
+    with ui.client() as client:
+        if name.startswith(".") and _is_special(name):
             data = client.special(name)["text"].encode()
-            return print_data(context, {"path": name, "size": len(data), "data": data})
-        found = client.cat(context["PATH"], linearizable=context["linearizable"] or False, timeout=context["timeout"])
-    return print_data(context, found)
+            print_data(ui, {"path": name, "size": len(data), "data": data})
+        else:
+            print_data(ui, client.cat(path, linearizable=linearizable, timeout=timeout))
 
 
-def _special(name: str) -> bool:
+def _is_special(name: str) -> bool:
     from cfs.node_status.special_files import SPECIAL_FILES  # slow to import, and rarely needed
 
     return name in SPECIAL_FILES
 
 
-def ls(context: CommandContext) -> int:
-    with context.client() as client:
-        if context["prefix"]:
-            listing = _list_prefix(client, context["PATH"] or "", context["recursive"] or False)
-        else:
-            listing = client.ls(context["PATH"] or "", recursive=context["recursive"] or False)
-
-    def human() -> Any:
-        from clusterd.cli import render
-
-        return render.entries(listing["entries"]) if listing["entries"] else "empty"
-
-    context.print_answer({key: listing[key] for key in ("path", "revision", "entries")}, human)
-    return 0
+@command
+@optional_path
+@click.option("-R", "--recursive", is_flag=True, help="include subdirectories")
+@click.option("--prefix", is_flag=True, help="list paths that start with PATH, such as nodes/n1/lxc/10")
+def ls(ui: Terminal, path: str, recursive: bool, prefix: bool) -> None:
+    """List a directory."""
+    with ui.client() as client:
+        listing = search.list_prefix(client, path, recursive) if prefix else client.ls(path, recursive=recursive)
+    result = {key: listing[key] for key in ("path", "revision", "entries")}
+    ui.print_answer(result, lambda: _render(listing["entries"]))
 
 
-def _list_prefix(client: Client, prefix: str, recursive: bool) -> Listing:
-    """Return the entries whose path starts with `prefix`, such as `nodes/n1/lxc/10`."""
-    directory, _, name = prefix.rpartition("/")
-    pages = client.pages(directory, recursive=recursive)
-    listing = next(pages)
-    first = f"{listing['path']}/{name}".lstrip("/")
-    entries = chain(listing["entries"], chain.from_iterable(page["entries"] for page in pages))
-    # Entries are sorted by path, so the matching ones are adjacent and later pages need not be fetched.
-    rest = dropwhile(lambda entry: entry["path"] < first, entries)
-    listing["entries"] = list(takewhile(lambda entry: entry["path"].startswith(first), rest))
-    return listing
+@command
+@path_argument
+def stat(ui: Terminal, path: str) -> None:
+    """Show metadata of a file or directory."""
+    with ui.client() as client:
+        entry = client.stat(path)
+    ui.print_answer(entry, lambda: _render([entry]))
 
 
-def stat(context: CommandContext) -> int:
-    with context.client() as client:
-        entry = client.stat(context["PATH"])
+def _render(entries: list[Entry]) -> Any:
+    from clusterd.cli import render
 
-    def human() -> Any:
-        from clusterd.cli import render
-
-        return render.entries([entry])
-
-    context.print_answer(entry, human)
-    return 0
+    return render.entries(entries) if entries else "empty"
 
 
-def rm(context: CommandContext) -> int:
-    with context.client() as client:
-        path, recursive, revision = context["PATH"], context["recursive"] or False, context["revision"]
-        if revision is None:
-            changed = client.remove(path, recursive=recursive, **write_options(context))
-        else:
-            part = {"op": "rm", "path": path, "recursive": recursive}
-            changed = _change_if(client, context, part, {path: revision}, path)
-    context.print_answer(changed, lambda: f"{printable(changed['path'])}  removed at revision {changed['revision']}")
-    return 0
+@command
+@path_argument
+@click.option("-r", "--recursive", is_flag=True, help="remove a directory and its contents")
+@click.option("--revision", metavar="R", type=REVISION, help="fail (exit 6) unless PATH has revision R")
+@options.write_timeout
+@options.operation_id
+def rm(
+    ui: Terminal, path: str, recursive: bool, revision: int | None, timeout: float, operation_id: str | None
+) -> None:
+    """Remove a file or directory."""
+    with ui.client() as client:
+        changed = changes.remove(client, path, recursive, revision, timeout=timeout, operation_id=operation_id)
+    ui.print_answer(changed, lambda: f"{printable(changed['path'])}  removed at revision {changed['revision']}")
 
 
-def _change_if(
-    client: Client, context: CommandContext, part: Mapping[str, Any], conditions: Mapping[str, int], path: str
-) -> Changed:
-    """Make a change if the entries have these revisions. Return the response of the same change without conditions."""
-    done = client.transaction([part], conditions, **write_options(context))
-    return {"path": path.strip("/"), "revision": done["revision"]}
+@command
+@path_argument
+@click.option("-p", "--parents", is_flag=True, help="also create missing parents; no error if PATH exists")
+@options.write_timeout
+@options.operation_id
+def mkdir(ui: Terminal, path: str, parents: bool, timeout: float, operation_id: str | None) -> None:
+    """Create a directory."""
+    with ui.client() as client:
+        changed = client.mkdir(path, parents=parents, timeout=timeout, operation_id=operation_id)
+    ui.print_answer(changed, lambda: f"{printable(changed['path'])}  created at revision {changed['revision']}")
 
 
-def mkdir(context: CommandContext) -> int:
-    with context.client() as client:
-        changed = client.mkdir(context["PATH"], parents=context["parents"] or False, **write_options(context))
-    context.print_answer(changed, lambda: f"{printable(changed['path'])}  created at revision {changed['revision']}")
-    return 0
+@command
+@argument("source", _PATH, TREE_PATH, metavar="FROM")
+@argument("target", "new path", TREE_PATH, metavar="TO")
+@click.option("-n", "--no-clobber", is_flag=True, help="fail (exit 6) if TO exists")
+@options.write_timeout
+@options.operation_id
+def mv(ui: Terminal, source: str, target: str, no_clobber: bool, timeout: float, operation_id: str | None) -> None:
+    """Rename or move a file or directory."""
+    with ui.client() as client:
+        changed = changes.move(client, source, target, not no_clobber, timeout=timeout, operation_id=operation_id)
+    text = f"{source.strip('/')}  moved to {changed['path']} at revision {changed['revision']}"
+    ui.print_answer(changed, lambda: printable(text))
 
 
-def mv(context: CommandContext) -> int:
-    with context.client() as client:
-        old, new = context["FROM"], context["TO"]
-        if context["no-clobber"]:
-            changed = _change_if(client, context, {"op": "mv", "path": old, "to": new}, {new: 0}, new)
-        else:
-            changed = client.move(old, new, **write_options(context))
-    source = printable(context["FROM"].strip("/"))
-    context.print_answer(
-        changed, lambda: f"{source}  moved to {printable(changed['path'])} at revision {changed['revision']}"
-    )
-    return 0
-
-
-def watch(context: CommandContext) -> int:
-    client = context.client()
-    context.prepare_stream()
-    try:
-        for change in client.watch(context["PATH"] or "", context["from"], reconnect=False):
-            if context.json:
-                context.print_json(change)
+@command
+@optional_path
+@click.option("--from", "since", metavar="R", type=REVISION, help="start with the changes after revision R")
+def watch(ui: Terminal, path: str, since: int | None) -> None:
+    """Print file changes until Ctrl-C."""
+    client = ui.client()
+    ui.prepare_stream()
+    with contextlib.suppress(KeyboardInterrupt):
+        for change in client.watch(path, since, reconnect=False):
+            if ui.json:
+                ui.print_json(change)
             else:
                 to = f" -> {change['to']}" if change["to"] else ""
-                context.print(f"{change['revision']:>8}  {change['op']:<5}  {printable(change['path'] + to)}")
-    except KeyboardInterrupt:
-        pass
-    return 0
+                ui.print(f"{change['revision']:>8}  {change['op']:<5}  {printable(change['path'] + to)}")
 
 
-def outcome(context: CommandContext) -> int:
-    with context.client() as client:
-        found = client.outcome(context["ID"])
+@command
+@argument("operation_id", "operation id from the error message", metavar="ID")
+def outcome(ui: Terminal, operation_id: str) -> None:
+    """Show the outcome of a write that exited with 5."""
+    with ui.client() as client:
+        found = client.outcome(operation_id)
     at = f" at revision {found['revision']}" if found["revision"] else ""
     why = f": {found['message']}" if found["message"] else ""
-    context.print_answer(found, lambda: f"{found['outcome']}{at}{why}")
-    return 0
-
-
-def write_options(context: CommandContext) -> dict[str, Any]:
-    """Return the client's keyword arguments for WRITE_OPTIONS."""
-    return {"timeout": context["timeout"], "operation_id": context["id"]}
+    ui.print_answer(found, lambda: f"{found['outcome']}{at}{why}")
 
 
 def read_content(file: str | None, most: int = sys.maxsize) -> bytes:
@@ -203,14 +223,13 @@ def _read_at_most(source: BinaryIO, most: int) -> bytes:
     return content.getvalue()
 
 
-def print_data(context: CommandContext, found: Mapping[str, Any]) -> int:
+def print_data(ui: Terminal, found: Mapping[str, Any]) -> None:
     """Print the raw bytes or, with --json, the text (in base64 if it is not UTF-8)."""
-    if not context.json:
-        context.write(found["data"].decode(errors="backslashreplace") if sys.stdout.isatty() else found["data"])
-        return 0
+    if not ui.json:
+        ui.write(found["data"].decode(errors="backslashreplace") if sys.stdout.isatty() else found["data"])
+        return
     encoding, text = _text(found["data"])
-    context.print_json({**found, "encoding": encoding, "data": text})
-    return 0
+    ui.print_json({**found, "encoding": encoding, "data": text})
 
 
 def _text(data: bytes) -> tuple[str, str]:
@@ -223,8 +242,6 @@ def _text(data: bytes) -> tuple[str, str]:
 
 
 def written_line(written: Written) -> str:
-    where = ", ".join(str(node) for node in written["durable_on"])
-    size = written["size"]
-    nodes = f"node{'s' * (len(written['durable_on']) != 1)} {where}"
-    bytes_ = plural(size, "byte")
-    return f"{printable(written['path'])}  revision {written['revision']}, {bytes_}, stored on {nodes}"
+    """Describe a completed write."""
+    size, nodes = plural(written["size"], "byte"), label_list("node", written["durable_on"], len(written["durable_on"]))
+    return f"{printable(written['path'])}  revision {written['revision']}, {size}, stored on {nodes}"

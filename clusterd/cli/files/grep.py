@@ -9,20 +9,16 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any
 
-from clusterd.cli.context import CommandContext
-from clusterd.cli.files.tree import walk
+import click
+
+from clusterd.admin.files.search import Match, find_matches
+from clusterd.cli.declare import argument, command
 from clusterd.cli.output import OutputLost, printable, styled
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import TREE_PATH
 from clusterd.client import Failed, UsageError
-
-if TYPE_CHECKING:
-    from clusterd.client import Client
-    from clusterd.control.responses.files import Entry, FileData
-
-
-_BATCH, _BATCH_BYTES = 500, 1 << 20  # maximum number and size of the files read in one request
 
 
 class SearchFailed(Failed):
@@ -31,35 +27,42 @@ class SearchFailed(Failed):
     exit_status = 2
 
 
-class Match(NamedTuple):
-    """A file with at least one matching line.
+@command
+@argument("text", "a Python regular expression (similar to grep -E)", metavar="PATTERN")
+@argument("path", "file or directory to search; default: all files", TREE_PATH, required=False, default="")
+@click.option("-i", "--ignore-case", is_flag=True, help="ignore case distinctions")
+@click.option("-l", "--files-with-matches", "names_only", is_flag=True, help="print only the names of matching files")
+@click.option("-n", "--line-number", "numbered", is_flag=True, help="print line numbers")
+@click.option("-F", "--fixed-strings", "fixed", is_flag=True, help="treat PATTERN as plain text")
+@click.option("-c", "--count", is_flag=True, help="print only the number of matching lines per file")
+def grep(
+    ui: Terminal, *, text: str, path: str, ignore_case: bool, names_only: bool, numbered: bool, fixed: bool, count: bool
+) -> int:
+    """Print the lines that match a pattern.
 
-    binary: it contains null bytes or is not UTF-8.
-    lines:  the matching lines, as (line number from 1, text).
+    Exits 0 if a line matches, 1 if none does, and 2 or higher on errors. Private
+    directories are skipped unless you are allowed to list them. With --json, all
+    matching lines are always printed; -l, -n and -c have no effect.
     """
-
-    path: str
-    revision: int
-    binary: bool
-    lines: list[tuple[int, str]]
-
-
-def grep(context: CommandContext) -> int:
-    """Print the matches in each file as soon as it has been searched. With --json, print one object for all files."""
-    pattern = _pattern(context["PATTERN"], context["fixed-strings"], context["ignore-case"])
-    context.prepare_stream()
+    pattern = _pattern(text, fixed, ignore_case)
+    ui.prepare_stream()
     try:
-        with context.client() as client:
-            root = client.stat(context["PATH"] or "")
-            matches = _matches(client, root, pattern)
-            if context.json:
+        with ui.client() as client:
+            root = client.stat(path)
+            matches = find_matches(client, root, pattern)
+            if ui.json:
                 files = [_as_json(match) for match in matches]
-                context.print_json({"path": root["path"], "files": files})
+                ui.print_json({"path": root["path"], "files": files})
                 return 0 if files else 1
             found = False
             for match in matches:
                 found = True
-                context.write(_text(context, match, pattern, named=root["type"] == "dir"))
+                name = styled(printable(match.path), "35")
+                prefix = f"{name}:" if root["type"] == "dir" else ""
+                if names_only or count:
+                    ui.write(f"{name}\n" if names_only else f"{prefix}{len(match.lines)}\n")
+                else:
+                    ui.write(_format_lines(match, pattern, prefix, numbered))
             return 0 if found else 1
     except Failed as error:
         raise SearchFailed(error.message, error.hint, error.node, **error.details) from None
@@ -67,7 +70,7 @@ def grep(context: CommandContext) -> int:
         raise SearchFailed(str(lost)) from None
 
 
-def _pattern(text: str, fixed: bool | None, ignore_case: bool | None) -> re.Pattern[str]:
+def _pattern(text: str, fixed: bool, ignore_case: bool) -> re.Pattern[str]:
     """Compile the pattern. Raises UsageError if it is invalid.
 
     Patterns that cause a warning are also refused. For example, `[[:digit:]]` has a different meaning in Python than in
@@ -81,40 +84,6 @@ def _pattern(text: str, fixed: bool | None, ignore_case: bool | None) -> re.Patt
         raise UsageError(f"invalid pattern {text!r}: {error}", "to search for plain text, add -F") from None
 
 
-def _matches(client: Client, root: Entry, pattern: re.Pattern[str]) -> Iterator[Match]:
-    """Yield the matching files in tree order. Files that are removed during the search are skipped."""
-    entries = (entry for entry, _ in walk(client, root["path"])) if root["type"] == "dir" else iter([root])
-    for file in _files(client, entries):
-        binary, text = _decoded(file["data"])
-        lines = text.removesuffix("\n").split("\n") if text else []
-        found = [(number, line) for number, line in enumerate(lines, 1) if pattern.search(line)]
-        if found:
-            yield Match(file["path"], file["revision"], binary, found)
-
-
-def _files(client: Client, entries: Iterator[Entry]) -> Iterator[FileData]:
-    """Yield the contents of all non-empty files, reading many files per request."""
-    paths, size = list[str](), 0
-    for entry in entries:
-        if entry["type"] != "file" or not entry["size"]:
-            continue
-        if paths and (len(paths) == _BATCH or size + entry["size"] > _BATCH_BYTES):
-            yield from client.files(paths)["files"]
-            paths, size = [], 0
-        paths.append(entry["path"])
-        size += entry["size"]
-    if paths:
-        yield from client.files(paths)["files"]
-
-
-def _decoded(data: bytes) -> tuple[bool, str]:
-    """Return whether the data is binary, and its text with invalid bytes as surrogate escapes."""
-    try:
-        return b"\0" in data, data.decode()
-    except UnicodeDecodeError:
-        return True, data.decode(errors="surrogateescape")
-
-
 def _as_json(match: Match) -> dict[str, Any]:
     lines = [] if match.binary else [{"number": number, "text": text} for number, text in match.lines]
     return {
@@ -126,19 +95,12 @@ def _as_json(match: Match) -> dict[str, Any]:
     }
 
 
-def _text(context: CommandContext, match: Match, pattern: re.Pattern[str], named: bool) -> str:
-    """Return the output for one file. named: prefix each line with the file's name."""
-    name = styled(printable(match.path), "35")
-    if context["files-with-matches"]:
-        return f"{name}\n"
-    before = f"{name}:" if named else ""
-    if context["count"]:
-        return f"{before}{len(match.lines)}\n"
+def _format_lines(match: Match, pattern: re.Pattern[str], prefix: str, numbered: bool) -> str:
+    """Return the matching lines of one file, each after the prefix."""
     if match.binary:
         return f"Binary file {printable(match.path)} matches\n"
-    numbered = context["line-number"]
     return "".join(
-        before + (f"{styled(str(number), '32')}:" if numbered else "") + _highlight(line, pattern) + "\n"
+        prefix + (f"{styled(str(number), '32')}:" if numbered else "") + _highlight(line, pattern) + "\n"
         for number, line in match.lines
     )
 

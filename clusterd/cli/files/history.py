@@ -2,123 +2,73 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from clusterd.cli.context import CommandContext
+import click
+
+from clusterd.cli.declare import command
+from clusterd.cli.files.files import optional_path, path_argument
 from clusterd.cli.output import printable
-from clusterd.client import NotFound, UsageError
-
-if TYPE_CHECKING:
-    from clusterd.client import Client
-    from clusterd.control.responses.files import PastEntry
-
-_NOW = 2**63 - 1
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import REVISION, number
+from clusterd.client import UsageError
 
 
-def log(context: CommandContext) -> int:
-    path = _plain(context["PATH"] or "")
-    with context.client() as client:
-        found = client.history(path, context["limit"])
-        names = {node["id"]: node["name"] for node in client.nodes()["nodes"]}
-    if path and not found["changes"]:
-        raise NotFound(f"{path}: no such entry, and this node has no record of one")
-    rows = [{**one, "node": names.get(one["writer"]) if one["writer"] else None} for one in found["changes"]]
+@command
+@optional_path
+@click.option("--limit", metavar="N", type=number(1, 999), default=50, help="show the latest N changes; default: 50")
+def log(ui: Terminal, path: str, limit: int) -> None:
+    """Show who changed a file or directory, and when.
+
+    Also works for removed and renamed files. Each node records the changes that it
+    applies, for 30 days and up to 256 MiB, so nodes may know different parts of the
+    past. A note shows where changes may be missing.
+    """
+    from clusterd.admin.files.history import list_changes
+
+    with ui.client() as client:
+        result = list_changes(client, path, limit)
 
     def human() -> Any:
         from clusterd.cli import render
 
-        return render.past_changes(rows, found["more"]) if rows else "no changes"
+        return render.past_changes(result["changes"], result["more"]) if result["changes"] else "no changes"
 
-    context.print_answer({**found, "changes": rows}, human)
-    return 0
+    ui.print_answer(result, human)
 
 
-def diff(context: CommandContext) -> int:
-    path, before, after = _plain(context["PATH"]), context["revision"], context["to"]
-    if before is None and after is not None:
+@command
+@path_argument
+@click.option("--revision", metavar="R", type=REVISION, help="the older version; default: before the latest change")
+@click.option("--to", metavar="R", type=REVISION, help="the newer version; default: the current one")
+def diff(ui: Terminal, path: str, revision: int | None, to: int | None) -> None:
+    """Compare two versions of a file or directory.
+
+    Any revision can be given, not only those that `fs log` lists for PATH.
+    """
+    from clusterd.admin.files.history import compare_versions, format_differences
+
+    if revision is None and to is not None:
         raise UsageError("--to requires --revision", "clusterctl fs diff --help")
-    with context.client() as client:
-        if before is None:
-            latest = client.history(path, 1)["changes"]
-            before = latest[0]["revision"] - 1 if latest else _NOW
-        old, new = _read(client, path, before), _read(client, path, _NOW if after is None else after)
-    if not old and not new:
-        raise NotFound(f"{path}: did not exist in either version")
-    label = "now" if after is None else f"revision {after}"
-    files = [
-        _compare(name, old.get(name), new.get(name), (f"revision {before}", label))
-        for name in sorted(old.keys() | new.keys())
-        if old.get(name) != new.get(name)
-    ]
-    texts = [one["diff"] if one["diff"] is not None else _sizes(one) for one in files]
-    answer = {"path": path, "revision": before, "to": after, "files": files}
-    context.print_answer(answer, lambda: "".join(texts).removesuffix("\n") or "no differences")
-    return 0
+    with ui.client() as client:
+        result = compare_versions(client, path, revision, to)
+    ui.print_answer(result, lambda: format_differences(result))
 
 
-def _plain(path: str) -> str:
-    return "/".join(filter(None, path.split("/")))
+@command
+@path_argument
+@click.option("--revision", metavar="R", type=REVISION, help="the version to restore; see `fs log`")
+def restore(ui: Terminal, path: str, revision: int | None) -> int:
+    """Restore a deleted file or directory, or an earlier version.
 
+    Without --revision, PATH must have been deleted, and its last version returns.
+    The version is written as a new revision. In a directory, files that did not
+    exist then are kept, and private files, keys, rights and locks are skipped. If a
+    file is changed at the same time, the change is kept (exit 6).
+    """
+    from clusterd.admin.files.history import restore_version
 
-def _read(client: Client, path: str, revision: int) -> dict[str, bytes]:
-    """Return the files at and below a path as they were at a revision, by their present names."""
-    try:
-        entries = client.at(path, revision)
-    except NotFound:
-        return {}
-    return {name: entry["data"] for name, entry in _by_present_name(path, entries).items() if entry["type"] == "file"}
-
-
-def _by_present_name(path: str, entries: list[PastEntry]) -> dict[str, PastEntry]:
-    """Return the entries by path. If `path` was renamed since, they have the names that they would have now."""
-    then = entries[0]["path"] if path and entries else ""
-    return {path + entry["path"][len(then) :]: entry for entry in entries}
-
-
-def _compare(path: str, old: bytes | None, new: bytes | None, labels: tuple[str, str]) -> dict[str, Any]:
-    """Return a file's sizes and the unified diff of its two versions, or None instead if it is not a text file."""
-    from difflib import unified_diff
-
-    sizes = {"path": path, "before": None if old is None else len(old), "after": None if new is None else len(new)}
-    try:
-        before, after = ((data or b"").decode().splitlines(keepends=True) for data in (old, new))
-    except UnicodeDecodeError:
-        return {**sizes, "diff": None}
-    names = ("/dev/null" if old is None else path, "/dev/null" if new is None else path)
-    lines = unified_diff(before, after, *names, *labels)
-    whole = (line if line.endswith("\n") else f"{line}\n\\ No newline at end of file\n" for line in lines)
-    return {**sizes, "diff": "".join(whole)}
-
-
-def _sizes(row: dict[str, Any]) -> str:
-    before, after = ("missing" if size is None else f"{size} bytes" for size in (row["before"], row["after"]))
-    return f"Binary file {printable(row['path'])} differs: {before}, {after}\n"
-
-
-def restore(context: CommandContext) -> int:
-    from cfs.log.dropped_tail import DiscardedEntry
-    from clusterd.admin.files.restoring import Restoration, current_entries
-    from clusterd.cli.steps import check_may_change
-
-    path, revision = _plain(context["PATH"]), context["revision"]
-    with context.client() as client:
-        check_may_change(client)
-        current = current_entries(client, path)  # first, so that a later change is noticed
-        entries = _by_present_name(path, client.at(path, revision))
-        chosen = [
-            DiscardedEntry(
-                path=name,
-                type="dir" if entry["type"] == "dir" else "file",
-                data=entry["data"],
-                size=len(entry["data"]),
-                revision=None,
-                writer=0,
-                mtime=0,
-            )
-            for name, entry in entries.items()
-        ]
-        done = Restoration(chosen, [path], overwrite=True)
-        done.run(client, current)
-    answer = {"path": path, "revision": revision, "entries": done.rows, "revived": done.revived}
-    context.print_answer(answer, lambda: "\n".join(map(printable, done.lines())))
+    with ui.client() as client:
+        result, done = restore_version(client, path, revision)
+    ui.print_answer(result, lambda: "\n".join(map(printable, done.lines())))
     return done.status

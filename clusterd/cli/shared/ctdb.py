@@ -12,8 +12,9 @@ import contextlib
 import os
 import select
 
-from clusterd.cli.context import CommandContext
+from clusterd.cli.declare import argument, command
 from clusterd.cli.output import write
+from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import ClientError, Conflict, Failed
 from clusterd.host import kernel
 
@@ -21,14 +22,22 @@ HELD, TAKEN, ERROR = "0", "1", "3"
 _INIT = 1
 
 
-def hold(context: CommandContext) -> int:
-    """Take the lock without waiting, and hold it until it is lost or the parent process ends."""
+@command
+@argument("name", "name of the lock, the same on all nodes")
+def hold(ui: Terminal, name: str) -> int:
+    """Hold the cluster lock for Samba's ctdb.
+
+    ctdb runs this command if the section [cluster] of ctdb.conf has the line
+    `cluster lock = !/usr/bin/clusterctl lock ctdb NAME`. It prints 0 if it has the
+    lock, 1 if the lock is taken, or 3 after an error. It holds the lock until it
+    receives SIGTERM, its parent ends, or the lock is lost.
+    """
     with contextlib.ExitStack() as stack:
         try:
             parent = _open_parent()
             stack.callback(os.close, parent)
-            client = stack.enter_context(context.client())
-            lease = stack.enter_context(client.lease(context["NAME"], text=f"ctdb, process {os.getpid()}", wait=0))
+            client = stack.enter_context(ui.client())
+            lease = stack.enter_context(client.lease(name, text=f"ctdb, process {os.getpid()}", wait=0))
         except Conflict as conflict:  # ctdb checks this at every recovery, and would log any message
             write(TAKEN)
             return conflict.exit_status

@@ -24,9 +24,14 @@ from collections.abc import Callable
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.context import CommandContext
+import click
+
+from clusterd.cli import options
+from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error, printable
 from clusterd.cli.shared import process_tree
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import SECONDS, one_of
 from clusterd.client import UsageError
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.host import kernel
@@ -43,22 +48,38 @@ _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)  # Ctrl-C and Ctrl-\, sent t
 _PR_SET_PDEATHSIG = 1  # prctl(2)
 
 
-def run(context: CommandContext) -> int:
-    """Run the command and return its exit status, or 128 + N if it was killed by signal N, as shells do."""
-    if context["wait"] and context["no-wait"]:
+@command
+@argument("name", "name of the lock, without slashes")
+@argument("words", "command and its arguments, after `--`", metavar="COMMAND", nargs=-1)
+@click.option("--wait", metavar="S", type=SECONDS, help="give up after S seconds (exit 124); default: never")
+@click.option("--no-wait", is_flag=True, help="exit 6 immediately if the lock is taken")
+@click.option(
+    "--on-loss",
+    metavar="HOW",
+    type=one_of("kill", "warn"),
+    default="kill",
+    help="what to do if the lock is lost: kill (default) or warn",
+)
+def run(ui: Terminal, name: str, words: tuple[str, ...], wait: float | None, no_wait: bool, on_loss: str) -> int:
+    """Run a command while holding a cluster-wide lock.
+
+    Exits with the status of the command (128 + N if killed by signal N), or with 5
+    if the command succeeded but the lock was lost. CLUSTERD_LOCK_TOKEN contains the
+    lock's token, which increases with every holder. If the lock is lost, the
+    command receives SIGTERM, and SIGKILL 5 seconds later.
+    """
+    if wait and no_wait:
         raise UsageError("--wait and --no-wait cannot be combined", "clusterctl lock run --help")
-    if context["on-loss"] not in ("kill", "warn"):
-        text = f"--on-loss: invalid value {context['on-loss']!r}: expected kill or warn"
-        raise UsageError(text, "clusterctl lock run --help")
-    command: list[str] = context["COMMAND"]
-    with context.client() as client:
-        wait = 0.0 if context["no-wait"] else context["wait"]
-        text = f"{command[0]}, process {os.getpid()}"  # without arguments, because all nodes store this text on disk
-        with client.lease(context["NAME"], text=text, wait=wait) as lease, process_tree.adopt_orphans():
-            return _run_holding(lease, command, kill=context["on-loss"] == "kill")
+    text = f"{words[0]}, process {os.getpid()}"  # without arguments, because all nodes store this text on disk
+    with (
+        ui.client() as client,
+        client.lease(name, text=text, wait=0.0 if no_wait else wait) as lease,
+        process_tree.adopt_orphans(),
+    ):
+        return _run_holding(lease, list(words), kill=on_loss == "kill")
 
 
-def _run_holding(lease: Lease, command: list[str], kill: bool) -> int:
+def _run_holding(lease: Lease, words: list[str], kill: bool) -> int:
     child: subprocess.Popen[bytes] | None = None
     early: list[int] = []
 
@@ -76,10 +97,10 @@ def _run_holding(lease: Lease, command: list[str], kill: bool) -> int:
         environment = {**os.environ, "CLUSTERD_LOCK_TOKEN": str(lease.token)}
         try:
             child = subprocess.Popen(
-                command, env=environment, pass_fds=(lease.fileno(),), preexec_fn=_child_setup(os.getpid(), blocked)
+                words, env=environment, pass_fds=(lease.fileno(),), preexec_fn=_child_setup(os.getpid(), blocked)
             )
         except OSError as error:
-            print_error(f"{command[0]}: {error.strerror or error}")
+            print_error(f"{words[0]}: {error.strerror or error}")
             return 127 if isinstance(error, FileNotFoundError) else 126
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
@@ -167,8 +188,10 @@ def _child_setup(parent: int, blocked: set[int | signal.Signals]) -> Callable[[]
     return prepare
 
 
-def list_(context: CommandContext) -> int:
-    with context.client() as client:
+@command
+def list_(ui: Terminal) -> None:
+    """List locks, their holders and waiting processes."""
+    with ui.client() as client:
         answer = client.leases()
 
     def human() -> Any:
@@ -176,16 +199,23 @@ def list_(context: CommandContext) -> int:
 
         return render.leases(answer["leases"], time.time()) if answer["leases"] else "no locks are held"
 
-    context.print_answer(answer, human)
-    return 0
+    ui.print_answer(answer, human)
 
 
-def release(context: CommandContext) -> int:
+@command
+@argument("name", "name of the lock, as shown by `lock list`")
+@options.write_timeout
+@options.operation_id
+def release(ui: Terminal, name: str, timeout: float, operation_id: str | None) -> None:
+    """Release a lock held by another process.
 
-    with context.client() as client:
-        row = client.release_lease(context["NAME"], timeout=context["timeout"], operation_id=context["id"])
-    context.print_answer(row, lambda: _released(row))
-    return 0
+    Use this if the holder hangs. The holder is notified, and the next process in
+    line gets the lock immediately. Locks of dead processes, daemons and nodes are
+    released automatically.
+    """
+    with ui.client() as client:
+        row = client.release_lease(name, timeout=timeout, operation_id=operation_id)
+    ui.print_answer(row, lambda: _released(row))
 
 
 def _released(row: LeaseReleased) -> str:

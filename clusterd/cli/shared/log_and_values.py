@@ -1,17 +1,14 @@
-"""`log`, `value get` and `value set`: read and write the cluster log and the nodes' status values."""
+"""`log`: reads and writes the cluster log."""
 
 from __future__ import annotations
 
-import os
 import time
 from typing import TYPE_CHECKING
 
 from clusterd.cli.context import CommandContext
-from clusterd.cli.files.files import print_data, read_content
 from clusterd.cli.output import print_error, printable
 from clusterd.client import Missed, UsageError
 from clusterd.control.log_kinds import is_daemon_tag
-from clusterd.text import plural
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import LogEntry
@@ -68,23 +65,6 @@ def _follow(context: CommandContext) -> int:
                 first = 0
     except KeyboardInterrupt:
         return 0
-
-
-def get(context: CommandContext) -> int:
-    """Print a status value: the raw bytes or, with --json, the text (in base64 if it is not UTF-8)."""
-    with context.client() as client:
-        found = client.value(context["KEY"], context["of"])
-    return print_data(context, found)
-
-
-def set_value(context: CommandContext) -> int:
-    given = context["VALUE"]
-    data = read_content(None) if given in (None, "-") else os.fsencode(given)
-    with context.client() as client:
-        done = client.set_value(context["KEY"], data)
-    result = f"set, {plural(done['size'], 'byte')}" if done["size"] else "deleted"
-    context.print_answer(done, lambda: f"{printable(done['key'])}  {result}")
-    return 0
 
 
 def _line(entry: LogEntry) -> str:

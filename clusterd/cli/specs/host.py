@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from clusterd.cli.command import Argument, Command, Option, seconds
+from clusterd.cli.command import Argument, Command, Option
 
 PREFIX = Option("prefix", "parent directory of bin and share; default: /usr/local", "DIR", complete="file")
 STAGING = Option("destdir", "install below DIR instead of /, for packaging", "DIR", default="", complete="file")
-
-
-def _wait(text: str) -> float | None:
-    return None if text == "never" else seconds(text)
 
 
 COMMANDS = (
@@ -45,17 +41,6 @@ COMMANDS = (
         "stop this node's services until `start` or a reboot",
         notes="The node leaves the ring cleanly, so the other nodes notice immediately. It\n"
         "remains in the configuration, and its vote is still expected.",
-    ),
-    Command(
-        "restart",
-        "cluster.restart:restart",
-        "restart this node's services when the cluster can spare it",
-        options=(Option("wait", "give up after S seconds (exit 124); default: 600", "S", default=600, convert=_wait),),
-        notes="Run it on all nodes at once, for example after an update: they restart one\n"
-        "after the other, and only while the remaining nodes keep quorum. If a missing\n"
-        "node makes that impossible, the command waits for it: with `--wait never`,\n"
-        "without a limit, as the Debian package does after an upgrade. While DLM runs\n"
-        "on this node, it exits with 6.",
     ),
     Command(
         "manual",

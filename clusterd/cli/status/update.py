@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd import __version__
 from clusterd.admin.active_config import load_active_config
-from clusterd.cli.cluster.restart import missing_nodes
+from clusterd.admin.restart import missing_nodes
 from clusterd.cli.declare import command
 from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal

@@ -8,8 +8,9 @@ import pytest
 
 from clusterd.admin.processes import service
 from clusterd.cli.context import CommandContext
-from clusterd.cli.hints import adapt_commands, hint_for, regain_quorum
+from clusterd.cli.hints import adapt_commands, hint_for
 from clusterd.client import ClientError, NoDaemon, NoQuorum
+from clusterd.health.quorum_hint import regain_quorum
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import FakeBackend
 

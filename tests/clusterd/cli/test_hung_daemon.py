@@ -31,7 +31,7 @@ def test_the_next_step_is_to_stop_it(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, 
     monkeypatch.setattr(Client, "__init__", hang)
     monkeypatch.setattr(node_paths, "node_paths", lambda *_: place)
     monkeypatch.setattr("clusterd.state.unfinished_join.restore_at_start", lambda *_: None)
-    monkeypatch.setattr(restore, "_read", lambda _: (None, False))
+    monkeypatch.setattr(restore, "_read", lambda *_: (SimpleNamespace(time=0), False))
     monkeypatch.setattr(create, "cluster_config", lambda _: member)
     monkeypatch.setattr(leave, "find_membership", lambda _: member)
     monkeypatch.setattr(leave.LeaveProgress, "load", lambda *_: None)

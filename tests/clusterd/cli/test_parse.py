@@ -29,7 +29,7 @@ def shown(value: Any) -> Any:
     "line, words, values",
     [
         ("--json status", "status", {}),
-        ("--lab demo --node 2 fs ls", "fs ls", {"PATH": None, "--recursive": False}),
+        ("--lab demo --node 2 fs ls", "fs ls", {"PATH": "", "--recursive": False}),
         ("fs --json put a/b", "fs put", {"PATH": "a/b", "FILE": None, "--timeout": 10.0, "--id": None}),
         ("fs put a/b - --timeout 3", "fs put", {"PATH": "a/b", "FILE": "-", "--timeout": 3.0}),
         ("fs put --timeout=0.5 a/b file", "fs put", {"PATH": "a/b", "FILE": "file", "--timeout": 0.5}),

@@ -7,9 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from clusterd.admin import restart
 from clusterd.admin.processes import service
-from clusterd.cli.cluster import host, restart
-from clusterd.cli.cluster.restart import find_missing
+from clusterd.admin.restart import find_missing
+from clusterd.cli.cluster import host
 from clusterd.client import Client, Failed, UsageError
 from clusterd.control.responses.status import Status
 from clusterd.host import disk_probe

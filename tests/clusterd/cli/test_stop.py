@@ -8,9 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from clusterd.admin import stopped_node
 from clusterd.admin.processes import service
-from clusterd.cli.cluster import damaged_files, host
-from clusterd.cli.context import CommandContext
+from clusterd.cli.cluster import host
+from clusterd.cli.terminal import Terminal
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.cli.conftest import Ctl
 
@@ -53,8 +54,8 @@ def test_a_daemon_that_still_waits_for_its_disk_is_named(
     """Until it has ended, `start` cannot work."""
     place = NodePaths(tmp_path / "corosync.conf", tmp_path, str(tmp_path / "socket"))
     monkeypatch.setattr(host, "checked_paths", lambda _: place)
-    monkeypatch.setattr(damaged_files, "node_paths", lambda *_: place)
-    monkeypatch.setattr(CommandContext, "stopped_node", lambda self: damaged_files.StoppedNode(self))
+    monkeypatch.setattr(stopped_node, "node_paths", lambda *_: place)
+    monkeypatch.setattr(Terminal, "stopped_node", lambda self: stopped_node.StoppedNode())
     monkeypatch.setattr(service, "find_stuck_daemon", lambda _: 7)
     answer = ctl(command, "--socket", place.socket)
     assert (answer.status, "clusterd (pid 7) waits for a disk" in answer.err) == (status, True)

@@ -96,23 +96,16 @@ def test_characters_missing_in_encoding_are_escaped(node: ServedNode, encoding: 
     assert "gr" in done.stdout
 
 
-def test_tree_in_ascii(node: ServedNode):
-    """The tree is drawn in ASCII, as tree(1) does with LANG=C."""
-    with Client(node.path) as client:
-        client.put("a", b"")
-    assert shell(node, "$ctl fs tree", PYTHONIOENCODING="ascii").stdout.splitlines()[1] == "`-- a  0 B"
-
-
-def test_tree_with_broken_pipe(node: ServedNode):
+def test_search_with_broken_pipe(node: ServedNode):
     """A reader that exits early (`| head`) is not an error."""
     with Client(node.path) as client:
-        client.put("a", b"")
-    done = shell(node, "$ctl fs tree | true; echo ${PIPESTATUS[0]}")
+        client.put("a", b"x")
+    done = shell(node, "$ctl fs grep x | true; echo ${PIPESTATUS[0]}")
     assert (done.stdout, done.stderr) == ("0\n", "")
 
 
 @pytest.mark.parametrize(
-    "command", ["fs ls", "fs stat '{}'", "fs mkdir '{}x'", "fs rm '{}'", "fs cat '{}/y'", "fs rm '{}/z'", "fs tree"]
+    "command", ["fs ls", "fs stat '{}'", "fs mkdir '{}x'", "fs rm '{}'", "fs cat '{}/y'", "fs rm '{}/z'"]
 )
 def test_control_characters_in_names_are_escaped(node: ServedNode, command: str):
     """Control characters in names that other users have chosen are escaped."""

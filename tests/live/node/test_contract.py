@@ -311,7 +311,6 @@ def test_file_commands(cluster: Cluster) -> None:
     assert everything["path"] == "" and everything["revision"] == again["revision"]
     assert is_sorted_by(everything["entries"], "path")
     assert {"contract", "contract/a"} <= {row["path"] for row in everything["entries"]}
-    assert run_command(cluster, "fs tree", LISTING) == everything
     assert run_command(cluster, "fs ls --prefix contract/b", LISTING)["entries"] == [entry]
     found = run_command(cluster, "fs grep ^hel contract", FOUND)["files"]
     assert [(file["path"], file["revision"]) for file in found] == [("contract/b", first["revision"])]

@@ -55,11 +55,11 @@ def test_quarantined_data_is_private(lab: Callable[..., Cluster]) -> None:
     folder.mkdir(parents=True, mode=0o700)
     folder.parent.chmod(0o700)
     script = (
-        "import os, sys; from pathlib import Path; from clusterd.cli.files.discarded import _read\n"
+        "import os, sys; from pathlib import Path; from clusterd.admin.files.quarantine import read_folder\n"
         "from clusterd.client import Denied\n"
         "import cfs.io.discarded\n"
         f"os.setgid({NOBODY}); os.setuid({NOBODY})\n"
-        "try: _read(Path(sys.argv[1]))\n"
+        "try: read_folder(Path(sys.argv[1]))\n"
         "except Denied as error: sys.exit(error.exit_status)\n"
     )
     done = subprocess.run([sys.executable, "-c", script, str(folder)], cwd=ROOT, capture_output=True, check=False)

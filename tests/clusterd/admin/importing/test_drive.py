@@ -33,7 +33,8 @@ from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.key_agreement import KeyAgreement
 from clusterd.admin.importing.lockstep import Report, Stack, Stage
 from clusterd.admin.processes import replaced_units, service
-from clusterd.cli.cluster import damaged_files, migration
+from clusterd.admin.stopped_node import StoppedNode
+from clusterd.cli.cluster import migration
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Failed, OutcomeUnknown, Timeout
 from clusterd.host import resolver
@@ -308,14 +309,14 @@ def test_the_way_back_needs_no_readable_tree(host: OldHost, monkeypatch: pytest.
     assert (findings.problems, len(findings.warnings)) == ([], bool(revision))
 
 
-def stopped_node(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> damaged_files.StoppedNode:
+def stopped_node(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> StoppedNode:
     """Return an imported node whose daemon has run."""
     pretend_import(host)
     config = create.cluster_config(host.place)
     assert config is not None
     (host.place.state / last_config.NAME).write_bytes(append_checksum(last_config.encode(config)))
-    monkeypatch.setattr(damaged_files, "node_paths", lambda *arguments: host.place)
-    return damaged_files.StoppedNode(MagicMock(options={"node": None}))
+    monkeypatch.setattr("clusterd.admin.stopped_node.node_paths", lambda *arguments: host.place)
+    return StoppedNode()
 
 
 def test_a_host_that_went_back_is_not_recovered(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:

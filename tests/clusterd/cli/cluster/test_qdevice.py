@@ -394,7 +394,7 @@ def test_the_token_can_come_from_standard_input(ctl: Ctl, arbiter: ServedNode, m
     monkeypatch.setattr(arbiter_enrollment, "enroll", enroll)
     assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=f"{TOKEN.lower()}\n".encode()).status == 8
     assert seen == [TOKEN]
-    assert "clusterctl qdevice setup 10.0.0.9 --token-file FILE" in ctl("qdevice", "setup", "10.0.0.9").err
+    assert "clusterctl arbiter setup 10.0.0.9 --token-file FILE" in ctl("qdevice", "setup", "10.0.0.9").err
 
 
 def test_a_corosync_qnetd_needs_signed_files(

@@ -129,7 +129,7 @@ def test_remaining_steps_are_printed(lost: Ctl, node: ServedNode) -> None:
     answer = lost("recover", "--yes", "1")
     assert answer.status == 1
     assert "pending  n2 could not be removed: busy\nTo complete the recovery, " in answer.out
-    assert "clusterctl delnode NAME" in answer.out
+    assert "clusterctl node remove NAME" in answer.out
 
 
 @pytest.mark.parametrize("options", [("--dry-run",), ("--yes", "1")])

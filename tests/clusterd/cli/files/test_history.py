@@ -56,3 +56,19 @@ def test_a_removed_directory_comes_back(past: Ctl) -> None:
     assert past("fs", "restore", "d/a", "--revision", "3").out == "d/a  restored\n"
     assert past("fs", "cat", "d/a").out == "one\n2"
     assert past("fs", "restore", "nothing", "--revision", "3").status == 7
+
+
+@pytest.mark.parametrize("path", ["d", "d/a"])
+def test_a_deleted_entry_needs_no_revision(past: Ctl, path: str) -> None:
+    """Its last version returns, also if it was deleted with its directory."""
+    assert past("fs", "put", "later").status == 0
+    assert past("fs", "restore", path, "--json").json["revision"] == 4
+    assert past("fs", "cat", "d/a").out == "one\n2"
+
+
+@pytest.mark.parametrize(("path", "status"), [("moved", 2), ("raw", 2), ("/", 2), ("nothing", 7)])
+def test_without_a_revision_only_a_deletion_is_undone(past: Ctl, path: str, status: int) -> None:
+    """The command never guesses which version should replace a present one."""
+    before = past("fs", "mv", "raw", "moved", "--json").json["revision"]
+    assert past("fs", "restore", path).status == status
+    assert past("fs", "ls", "--json").json["revision"] == before

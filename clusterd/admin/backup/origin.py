@@ -1,17 +1,13 @@
-"""Decides whether a backup is known to come from its cluster, and asks the operator if it is not."""
+"""Decrypts a backup, and decides whether it is known to come from its cluster."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
-from clusterd.cli.context import CommandContext
-from clusterd.cli.output import print_error
-from clusterd.cli.steps import confirm, is_interactive
-from clusterd.client import Denied
-
-if TYPE_CHECKING:
-    from clusterd.admin.backup.archive import Backup
-    from clusterd.client import Client
+from clusterd.admin.backup import archive, encryption, signing
+from clusterd.admin.backup.archive import Backup
+from clusterd.client import Client, Denied, UsageError
 
 _FORGED = "anybody who has the public key could have made it"
 
@@ -30,13 +26,29 @@ class Origin(NamedTuple):
         return {"signer": self.signer or None, "verified": not self.doubt}
 
 
-def check_origin(context: CommandContext, backup: Backup, by_passphrase: bool, client: Client | None) -> Origin:
-    """Return the backup's origin, and warn if it is not verified. Raises Denied if it contradicts --signer.
+def open_backup(data: bytes, identity: str | None, read_passphrase: Callable[[], str]) -> tuple[Backup, bool]:
+    """Decrypt a backup. Return it, and whether a passphrase has opened it. Raises ClientError.
 
+    identity:        the file with a private key.
+    read_passphrase: called only if the backup needs a passphrase.
+    """
+    if encryption.needs_passphrase(data):
+        if not (passphrase := read_passphrase()):  # a forger could have used it
+            raise UsageError("the passphrase is empty, but that of a backup never is")
+        return archive.unpack(encryption.decrypt_with_passphrase(data, passphrase)), True
+    if not identity:
+        raise UsageError("the backup is encrypted for public keys", "add --identity FILE with one of the private keys")
+    return archive.unpack(encryption.decrypt_with_key(data, identity)), False
+
+
+def check_origin(backup: Backup, expected: str | None, by_passphrase: bool, client: Client | None) -> Origin:
+    """Return the backup's origin. Raises Denied if it contradicts `expected`.
+
+    expected:      the fingerprint of the key that must have signed it.
     by_passphrase: a passphrase has opened the backup, which proves that its author knew the passphrase.
     client:        the running cluster, or None on a new host.
     """
-    signer, expected = backup.signer, context["signer"]
+    signer = backup.signer
     if expected and signer != expected:
         text = "the backup is signed by another key than --signer names" if signer else "the backup is not signed"
         raise Denied(text, "nothing was changed; it may be forged, or older than the key: use another backup")
@@ -51,27 +63,10 @@ def check_origin(context: CommandContext, backup: Backup, by_passphrase: bool, c
             f"the backup is signed by {signer}, which is not this cluster's current key: "
             "it is older than the removal of a node, from another cluster, or forged"
         )
-    print_error(doubt)
     return Origin(signer, doubt)
 
 
-def confirm_origin(context: CommandContext, origin: Origin) -> None:
-    """Ask whether to restore a backup that is not verified. Raises Denied and Failed.
-
-    --yes does not answer this. Otherwise, a forger would only have to omit the signature to pass a script.
-    """
-    if not origin.doubt or context["unverified"]:
-        return
-    if not is_interactive():
-        signer = "add --signer with the fingerprint that you have noted, or " if origin.signer else ""
-        hint = f"nothing was changed; {signer}if nobody can have replaced the file, add --unverified"
-        raise Denied("the backup is not verified", hint)
-    confirm("Are you sure that this backup is genuine? (yes/no)", False)
-
-
 def _current_signer(client: Client) -> str:
-    from clusterd.admin.backup import signing
-
     try:
         return signing.fingerprint(signing.read_key(client))
     except Denied:  # only root may read the key

@@ -1,4 +1,4 @@
-"""Tests of `fs tree` and `fs ls --prefix`."""
+"""Tests of `fs ls --prefix`, and of the order in which `fs grep` walks through the tree."""
 
 from __future__ import annotations
 
@@ -24,47 +24,13 @@ def paths(answer: Any) -> list[str]:
 
 
 def test_directory_precedes_its_contents(ctl: Ctl, node: ServedNode):
-    """The order is that of tree(1), although `a-b` sorts before `a/x`."""
+    """The order is that of grep -r, although `a-b` sorts before `a/x`."""
     fill(node, "a/", "a-b", "a/x", "a/y/", "a/y/z", "b/")
-    run = ctl("fs", "tree")
-    assert (run.status, run.err) == (0, "")
-    assert run.out.splitlines() == [
-        "/",
-        "├── a",
-        "│   ├── x  5 B",
-        "│   └── y",
-        "│       └── z  5 B",
-        "├── a-b  5 B",
-        "└── b",
-        "",
-        "3 directories, 3 files, 15 B",
-    ]
-
-
-@pytest.mark.parametrize(
-    "depth, below", [(1, ["a/x", "a/y"]), (2, ["a/x", "a/y", "a/y/z"]), (None, ["a/x", "a/y", "a/y/z", "a/y/z/file"])]
-)
-def test_depth_is_relative_to_path(ctl: Ctl, node: ServedNode, depth: int | None, below: list[str]):
-    """`--depth 1` shows only the contents of the given directory, as text and as JSON."""
-    fill(node, "a/", "a/x", "a/y/", "a/y/z/", "a/y/z/file", "b")
-    limit = ["--depth", str(depth)] if depth else []
-    answer = ctl("fs", "tree", "/a/", *limit, "--json").json
-    assert (answer["path"], answer["revision"], paths(answer)) == ("a", 6, below)
-    names = [
-        line.split("── ")[1].split("  ")[0] for line in ctl("fs", "tree", "a", *limit).out.splitlines() if "──" in line
-    ]
-    assert names == [path.rpartition("/")[2] for path in below]
-
-
-def test_tree_of_a_file(ctl: Ctl, node: ServedNode):
-    """The tree of a file is a single line. If the path is missing, the command exits 7."""
-    fill(node, "a")
-    assert ctl("fs", "tree", "a").out == "a  5 B\n"
-    assert ctl("fs", "tree", "none").status == 7
+    assert ctl("fs", "grep", "-l", "1").out.splitlines() == ["a/x", "a/y/z", "a-b"]
 
 
 def test_directory_removed_during_output_is_skipped(ctl: Ctl, node: ServedNode):
-    """A directory that is removed while the tree is printed is skipped."""
+    """A directory that is removed during the search is skipped."""
     fill(node, "a/", "b/", "b/c")
     listed = node.backend.files.ls
 
@@ -74,15 +40,14 @@ def test_directory_removed_during_output_is_skipped(ctl: Ctl, node: ServedNode):
         return listed(path, *rest)
 
     node.backend.files.ls = ls  # type: ignore[method-assign]
-    assert ctl("fs", "tree").out.splitlines()[:4] == ["/", "├── a", "└── b", "    └── c  5 B"]
+    assert ctl("fs", "grep", "-l", "1").out == "b/c\n"
 
 
 def test_directory_with_many_pages(ctl: Ctl, node: ServedNode):
-    """Pages have 1000 entries. Only the directory's very last entry is drawn as the last branch."""
-    fill(node, "d/", *(f"d/{number:04d}" for number in range(2500)))
-    lines = ctl("fs", "tree", "d").out.splitlines()
-    assert [line[4:8] for line in lines[1:-2]] == [f"{number:04d}" for number in range(2500)]
-    assert [line for line in lines if line.startswith("└")] == ["└── 2499  5 B"]
+    """Pages have 1000 entries."""
+    names = [f"d/{number:04d}" for number in range(1200)]
+    fill(node, "d/", *names)
+    assert ctl("fs", "grep", "-l", "1", "d").out.splitlines() == names
 
 
 @pytest.mark.parametrize(

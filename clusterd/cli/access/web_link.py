@@ -6,9 +6,11 @@ import os
 import time
 from typing import TYPE_CHECKING
 
-from clusterd.cli.context import CommandContext, is_missing
+import click
+
+from clusterd.cli.declare import command
 from clusterd.cli.output import printable
-from clusterd.cli.steps import check_may_change
+from clusterd.cli.terminal import Terminal, is_missing
 from clusterd.client import NoDaemon
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -19,31 +21,39 @@ if TYPE_CHECKING:
     from clusterd.web.new_host.setup_page import OpenPage
 
 
-def link(context: CommandContext) -> int:
-    if _needs_setup(context):
-        return _open_setup_page(context)
-    with context.client() as client:
-        check_may_change(client)
+@command
+@click.option("--address", metavar="ADDR", help="address at which browsers reach this node; default: link 0")
+def web(ui: Terminal, address: str | None) -> None:
+    """Print a link that opens the web interface.
+
+    The link logs in one browser as administrator, within ten minutes. It works
+    without a password and without quorum. The web interface uses TCP port 8006.
+    On a host that is not in a cluster, the link opens a page that creates or joins
+    one. The page uses TCP port 8007, and is open for ten minutes or until Ctrl-C.
+    """
+    if _needs_setup(ui):
+        _open_setup_page(ui, address)
+        return
+    with ui.client() as client:
+        client.connect().check_change({})
         status = client.status()
         made = client.create_web_link()
-    address = context["address"] or next(node["addresses"][0] for node in status["nodes"] if node["local"])
-    place = format_address((address, _port(context)))
-    answer = {"url": f"https://{place}/login?once={made['secret']}", "expires": made["expires"]}
+    address = address or next(node["addresses"][0] for node in status["nodes"] if node["local"])
+    location = format_address((address, _port(ui)))
+    answer = {"url": f"https://{location}/login?once={made['secret']}", "expires": made["expires"]}
     until = time.strftime("%H:%M", time.localtime(made["expires"]))
-    context.print_answer(answer, lambda: f"{answer['url']}\n\nValid for one browser until {until}.")
-    return 0
+    ui.print_answer(answer, lambda: f"{answer['url']}\n\nValid for one browser until {until}.")
 
 
-def _open_setup_page(context: CommandContext) -> int:
+def _open_setup_page(ui: Terminal, address: str | None) -> None:
     from clusterd.web.new_host.setup_page import serve_setup_page
 
     def on_open(page: OpenPage) -> None:
-        context.print_answer(page, lambda: _explain(page))
+        ui.print_answer(page, lambda: _explain(page))
 
-    context.prepare_stream()
-    if not serve_setup_page(context["address"], on_open, lambda line: context.print_note(printable(line.rstrip("\n")))):
-        context.print_note("The page is closed. This host is not in a cluster.")
-    return 0
+    ui.prepare_stream()
+    if not serve_setup_page(address, on_open, lambda line: ui.print_note(printable(line.rstrip("\n")))):
+        ui.print_note("The page is closed. This host is not in a cluster.")
 
 
 def _explain(page: OpenPage) -> str:
@@ -65,23 +75,23 @@ def _explain(page: OpenPage) -> str:
     )
 
 
-def _port(context: CommandContext) -> int:
+def _port(ui: Terminal) -> int:
     """Return the port of the node's web interface. In a lab, another program may use the usual one."""
-    node = context.options["node"]
+    node = ui.node
     if not node:
         return proxmox.web_port()
     from clusterd.lab.layout import load_existing
 
-    lab = load_existing(context.lab_name)
+    lab = load_existing(ui.lab_name)
     return lab.web_port(lab.node(node)) or proxmox.web_port()
 
 
-def _needs_setup(context: CommandContext) -> bool:
+def _needs_setup(ui: Terminal) -> bool:
     """Return True if this host is not in a cluster. Only root can change that on a host with files of its own."""
-    if context.socket() != DEFAULT_SOCKET:
+    if ui.socket() != DEFAULT_SOCKET:
         return False
     try:
-        with context.client() as client:
+        with ui.client() as client:
             return os.geteuid() == 0 and bool(client.status()["cluster"].get("standalone"))
     except NoDaemon:
         return is_missing(CONFIG_FILE)

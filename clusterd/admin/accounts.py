@@ -1,0 +1,207 @@
+"""Manages the users of the web interface and the API tokens. Their records are private files in the tree."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+from typing import Any
+
+from clusterd.admin import audit
+from clusterd.auth import totp, web_users
+from clusterd.auth.credentials import Role
+from clusterd.auth.password import matches
+from clusterd.auth.web_users import ADMIN, ApiToken, token_path, user_file, user_path, user_role
+from clusterd.client import Client, Conflict, NotFound, UsageError
+from clusterd.paths import API_TOKENS, WEB_USERS
+
+_CHANGE_ADMIN = "run `clusterctl password` to change it"
+
+
+def parse_name(text: str) -> str:
+    """Return the name of a user or a token unchanged. Raises ValueError."""
+    if not web_users.is_name(text):
+        raise ValueError("expected up to 32 lowercase letters, digits, dots, hyphens and underscores")
+    return text
+
+
+def parse_lifetime(text: str) -> float:
+    """Convert a number of days to seconds, and `never` to 0. Raises ValueError."""
+    if text == "never":
+        return 0.0
+    if not (text.isascii() and text.isdigit() and 0 < int(text) <= 3650):
+        raise ValueError("expected a number of days from 1 to 3650, or `never`")
+    return int(text) * 86400.0
+
+
+# --- users -----------------------------------------------------------------------------------------------------------
+
+
+def add_user(
+    client: Client, name: str, role: Role, read_password: Callable[[], str], *, dry_run: bool
+) -> dict[str, Any]:
+    """Add a user. Raises Conflict if the user exists with another role or password.
+
+    read_password: returns a password that is strong enough. A dry run does not call it.
+    """
+    if name == ADMIN:
+        raise UsageError("the user `admin` always exists", _CHANGE_ADMIN)
+    secret = "" if dry_run else _require_password(read_password)
+    changed = [f"{name} {_was(dry_run)} added with the role {role}"]
+    try:
+        _create(client, user_path(name), user_file(secret, role), f"user {name}", dry_run)
+    except Conflict:
+        present = client.cat(user_path(name))["data"]
+        if user_role(name, present) != role or not (dry_run or matches(secret, totp.password_part(present))):
+            raise
+        changed = []
+    return {"user": name, "role": role, "changed": changed}
+
+
+def list_users(client: Client) -> dict[str, Any]:
+    """Return all users, `admin` first. The role is None if a record is damaged."""
+    found, own = _read_all(client, WEB_USERS), b""
+    with contextlib.suppress(NotFound):
+        own = client.cat(user_path(ADMIN))["data"]
+    return {
+        "users": [
+            {"name": name, "role": user_role(name, file), "totp": totp.read_factor(file) is not None}
+            for name, file in [(ADMIN, own), *sorted(found.items())]
+        ]
+    }
+
+
+def set_password(client: Client, name: str, read_password: Callable[[], str], *, dry_run: bool) -> dict[str, Any]:
+    """Change a user's password, and keep the second factor. Raises NotFound. read_password: see `add_user`."""
+    if name == ADMIN:
+        raise UsageError("the password of `admin` is the cluster's password", _CHANGE_ADMIN)
+    file, revision = _read_user(client, name)
+    if not dry_run:
+        new = user_file(_require_password(read_password), user_role(name, file) or "viewer")
+        client.cas(user_path(name), totp.keep_factor(file, new), revision)
+    return {"user": name, "changed": [f"the password of {name} {_was(dry_run)} changed"]}
+
+
+def remove_user(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+    """Remove a user, unless that has happened already."""
+    if name == ADMIN:
+        hint = "remove the cluster's password with `clusterctl password`"
+        raise UsageError("the user `admin` cannot be removed", hint)
+    return _remove(client, user_path(name), f"user {name}", dry_run)
+
+
+def enable_totp(
+    client: Client, name: str, verify: Callable[[totp.Factor, str], totp.Factor], *, dry_run: bool
+) -> dict[str, Any]:
+    """Give a user a second factor, unless there is one. Raises NotFound.
+
+    verify: shows the new factor and its URI, checks a code from the app, and returns the factor with that code used up.
+    """
+    file, revision = _read_user(client, name)
+    if totp.read_factor(file) is not None:
+        changed = []
+    elif dry_run:
+        changed = [f"{name} would get a second factor"]
+    else:
+        factor = totp.new_factor()
+        factor = verify(factor, factor.format_uri(name, client.status()["cluster"]["name"]))
+        client.cas(user_path(name), totp.with_factor(file, factor), revision)
+        changed = [f"{name} now needs a code to log in{' or to add a host' * (name == ADMIN)}"]
+    return {"user": name, "totp": True, "changed": changed, "dry_run": dry_run}
+
+
+def reset_totp(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+    """Remove a user's second factor, if there is one. Raises NotFound."""
+    file, revision = _read_user(client, name)
+    changed = [f"the second factor of {name} {_was(dry_run)} removed"] * (totp.read_factor(file) is not None)
+    if changed and not dry_run:
+        client.cas(user_path(name), totp.with_factor(file, None), revision)
+    return {"user": name, "totp": False, "changed": changed, "dry_run": dry_run}
+
+
+def _require_password(read_password: Callable[[], str]) -> str:
+    if not (secret := read_password()):
+        raise UsageError("a user needs a password", "nothing was changed")
+    return secret
+
+
+def _read_user(client: Client, name: str) -> tuple[bytes, int]:
+    """Return the content and revision of a user's file. Raises NotFound."""
+    try:
+        found = client.cat(user_path(name))
+    except NotFound:
+        if name == ADMIN:
+            raise NotFound("`admin` has no password, and so no second factor", "run `clusterctl password`") from None
+        raise NotFound(f"user {name} does not exist", "run `clusterctl user list`") from None
+    return found["data"], found["revision"]
+
+
+# --- API tokens ------------------------------------------------------------------------------------------------------
+
+
+def create_token(client: Client, name: str, role: Role, lifetime: float, *, dry_run: bool) -> dict[str, Any]:
+    """Create a token. Only the result contains its secret. Raises Conflict. lifetime: seconds, or 0 for no limit."""
+    now, secret = time.time(), web_users.new_secret()
+    expires = now + lifetime if lifetime else None
+    record = ApiToken(web_users.secret_digest(secret), role, audit.current_user()[0], now, expires)
+    _create(client, token_path(name), record.encode(), f"API token {name}", dry_run)
+    token = None if dry_run else f"{name}:{secret}"
+    return {"name": name, "role": role, "expires": expires, "token": token, "dry_run": dry_run}
+
+
+def list_tokens(client: Client) -> dict[str, Any]:
+    """Return all tokens whose records can be read, without their digests."""
+    now, tokens = time.time(), list[dict[str, Any]]()
+    for name, file in sorted(_read_all(client, API_TOKENS).items()):
+        if (token := ApiToken.read(file)) is not None:
+            fields = {key: value for key, value in token._asdict().items() if key != "digest"}
+            tokens.append({"name": name, **fields, "expired": token.expires is not None and token.expires <= now})
+    return {"tokens": tokens}
+
+
+def remove_token(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+    """Remove a token, unless that has happened already."""
+    return _remove(client, token_path(name), f"API token {name}", dry_run)
+
+
+# --- records ---------------------------------------------------------------------------------------------------------
+
+
+def _read_all(client: Client, folder: str) -> dict[str, bytes]:
+    """Return name -> content for the records in a folder."""
+    with contextlib.suppress(NotFound):
+        return {
+            entry["path"].rpartition("/")[2]: client.cat(entry["path"])["data"]
+            for entry in client.ls(folder)["entries"]
+            if entry["type"] == "file"
+        }
+    return {}
+
+
+def _create(client: Client, path: str, data: bytes, what: str, dry_run: bool) -> None:
+    """Create a record. Raises Conflict if it already exists. what: names it in the error, such as `user anna`."""
+    exists = Conflict(f"{what} already exists", "nothing was changed")
+    if dry_run:
+        with contextlib.suppress(NotFound):
+            client.stat(path)
+            raise exists
+        return
+    client.mkdir(path.rpartition("/")[0], parents=True)
+    try:
+        client.cas(path, data, 0)
+    except Conflict:
+        raise exists from None
+
+
+def _remove(client: Client, path: str, what: str, dry_run: bool) -> dict[str, Any]:
+    try:
+        client.stat(path)
+        if not dry_run:
+            client.remove(path)
+    except NotFound:
+        return {"changed": [], "dry_run": dry_run}
+    return {"changed": [f"{what} {_was(dry_run)} removed"], "dry_run": dry_run}
+
+
+def _was(dry_run: bool) -> str:
+    return "would be" if dry_run else "was"

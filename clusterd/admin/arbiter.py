@@ -1,0 +1,144 @@
+"""Sets up and removes the arbiter of a cluster. quorum_device.py has the single steps, and rolls them back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from clusterd.admin import corosync_arbiter, corosync_certificates, quorum_device
+from clusterd.admin.active_config import load_active_config
+from clusterd.admin.quorum_device import Arbiter
+from clusterd.admin.report import Recorder, Report
+from clusterd.client import Client
+from clusterd.config.schema import ClusterConfig
+from clusterd.jobs import arbiter_key
+from quorum.device.credentials import DeviceCredentials
+
+
+class Outcome(NamedTuple):
+    """The result of a workflow, and a summary of it for people."""
+
+    result: dict[str, Any]
+    summary: str
+
+
+def set_up_arbiter(
+    client: Client,
+    arbiter: Arbiter,
+    *,
+    read_token: Callable[[], str],
+    confirm: Callable[[str], None],
+    corosync_files: Sequence[str] | None = None,
+    dry_run: bool,
+    report: Report,
+) -> Outcome:
+    """Let an arbiter vote for the cluster, or complete an interrupted setup. If a step fails, all are rolled back.
+
+    read_token:     returns the arbiter's token. It is called only if the arbiter does not know the cluster.
+    confirm:        puts a question to the user, and raises an error to cancel.
+    corosync_files: None unless the arbiter is a corosync-qnetd. Its CA, the signed certificate and the key; if the list
+                    is empty and the cluster has none either, only a request is written (corosync_arbiter.py).
+    """
+    client.connect().check_change({})
+    steps, status = Recorder(report), client.status()
+    config = load_active_config(client, status["node"]["id"])
+    result: dict[str, Any] = {"dry_run": dry_run, "changed": [], "warnings": steps.warnings}
+    result["qdevice"] = status.get("qdevice")
+    if not quorum_device.is_set_up(status, config, arbiter):
+        quorum_device.check_nodes(client, status)
+        quorum_device.check_options(client, status, arbiter)
+        steps("all nodes are online and support an arbiter")
+        _check_distance(client, arbiter, steps)
+        if arbiter.algorithm == "lms":
+            nodes = len(status["nodes"])
+            votes = f"{nodes - 1} of {2 * nodes - 1} votes"
+            steps.warn(f"with lms, the arbiter has {votes}: if it fails, all nodes must be online")
+            confirm("Use lms? (yes/no)")
+        if corosync_files is None:
+            credentials = _enroll(client, config, arbiter, read_token, dry_run, steps)
+        elif (credentials := _find_signed(client, config, arbiter, corosync_files)) is None:
+            return _request_certificate(config.cluster_name, arbiter, dry_run)
+        change = partial(quorum_device.set_up, client, arbiter, credentials, steps, steps.warn)
+    elif quorum_device.is_unconfirmed(client, arbiter, config):
+        change = partial(quorum_device.complete, client, arbiter, steps)
+    else:
+        return Outcome(result, f"{arbiter.host} is already set up; nothing was changed")
+    if dry_run:
+        return Outcome(result, f"{arbiter.host} would be set up")
+    change()
+    status = client.status()
+    device = status.get("qdevice")
+    idle = "The arbiter stands by: it gets a vote when the nodes have an even number of votes."
+    verdict = status.get("verdict", "") if device and device["votes"] else idle
+    return Outcome(result | {"qdevice": device, "changed": steps.steps}, f"Done. {verdict}")
+
+
+def remove_arbiter(client: Client, *, confirm: Callable[[str], None], dry_run: bool, report: Report) -> Outcome:
+    """Let the cluster continue without its arbiter. confirm: see `set_up_arbiter`."""
+    client.connect().check_change({})
+    steps, device = Recorder(report), client.qdevice()["qdevice"]
+    result = {"removed": False, "dry_run": dry_run, "changed": steps.steps}
+    if device is None:
+        return Outcome(result, "already removed; nothing was changed")
+    if dry_run:
+        return Outcome(result, f"{device['host']} would be removed")
+    confirm(f"Remove the arbiter {device['host']}? (yes/no)")
+    quorum_device.remove(client, steps)
+    return Outcome(result | {"removed": True}, f"Done. {device['host']} no longer votes for this cluster.")
+
+
+def _check_distance(client: Client, arbiter: Arbiter, report: Report) -> None:
+    seconds = quorum_device.check_reachable(client, arbiter)
+    report(f"{arbiter.host} can be reached from every node (round trip: {seconds * 1000:.1f} ms)")
+    if quorum_device.is_far(seconds):
+        report.warn("the arbiter is far away: after a failure, the remaining nodes need several seconds to continue")
+
+
+def _enroll(
+    client: Client,
+    config: ClusterConfig,
+    arbiter: Arbiter,
+    read_token: Callable[[], str],
+    dry_run: bool,
+    report: Report,
+) -> DeviceCredentials | None:
+    """Return new credentials, or None if the arbiter accepts the present ones. A dry run only checks the token."""
+    if quorum_device.has_valid_key(client, arbiter, config):
+        report("the arbiter knows this cluster, and accepts it without a token")
+        return None
+    token = read_token().strip().upper()
+    if not dry_run:
+        credentials = quorum_device.enroll(client, arbiter, config, token)
+        report("the arbiter has signed the cluster's key")
+        return credentials
+    if quorum_device.check_token(client, arbiter, config, token):
+        report("the arbiter accepts the token, which stays valid")
+    else:
+        report.warn("the token is from this arbiter, whose version cannot check it further without using it up")
+    return None
+
+
+def _find_signed(
+    client: Client, config: ClusterConfig, arbiter: Arbiter, files: Sequence[str]
+) -> DeviceCredentials | None:
+    """Return the credentials for a corosync-qnetd: those in the files, or those that the cluster has for it."""
+    present, _ = arbiter_key.read_credentials(client)
+    if files:
+        return corosync_certificates.read_credentials(list(files), config.cluster_name)
+    is_current = config.device is not None and (config.device.host, config.device.port) == (arbiter.host, arbiter.port)
+    return present if is_current else None
+
+
+def _request_certificate(cluster: str, arbiter: Arbiter, dry_run: bool) -> Outcome:
+    result = corosync_arbiter.request_certificate(cluster, arbiter, dry_run=dry_run)
+    if dry_run:
+        text = f"would be written to qdevice-{cluster}.crq, for the arbiter's administrator to sign"
+        return Outcome(result, f"a request for a certificate {text}")
+    lines, host = ["", "A corosync-qnetd signs certificates only on its own host. Run these commands as root:"], ""
+    for step in result["next"]:
+        if step["host"] != host:
+            host = step["host"]
+            lines += ["", "On this host:" if host == "here" else f"On {host}:"]
+        lines.append(f"  {step['command']}")
+    return Outcome(result, "\n".join(lines))

@@ -1,0 +1,81 @@
+"""Restores files from a backup into the running cluster, in two steps: `plan_restore`, then `restore_files`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from cfs.log.dropped_tail import DiscardedEntry
+from clusterd.admin.backup import restored_tree
+from clusterd.admin.backup.archive import Backup
+from clusterd.admin.backup.origin import Origin
+from clusterd.admin.files.restoring import Restoration, compare, current_entries, exclusion_reason, find_revived
+from clusterd.client import Client, Conflict, NotFound
+from clusterd.config import held_guests
+from clusterd.control.responses.files import Entry
+from clusterd.paths import HELD_GUESTS, hold_path
+
+
+class RestorePlan(NamedTuple):
+    """The files that a restore would write.
+
+    result:  the result of a dry run.
+    total:   the number of entries that were compared.
+    changed: those of them that differ from the tree and may be restored.
+    named:   the paths that the user has given.
+    current: the tree at the time of the comparison. Later changes are never overwritten.
+    """
+
+    result: dict[str, Any]
+    total: int
+    changed: list[DiscardedEntry]
+    named: list[str]
+    current: dict[str, Entry]
+
+
+def plan_restore(
+    client: Client, backup: Backup, origin: Origin, paths: Sequence[str], *, other_cluster: bool
+) -> RestorePlan:
+    """Compare a backup with the tree. Raises Conflict, Denied, and NotFound if the backup lacks one of the paths.
+
+    paths:         the files and directories to restore; empty for all.
+    other_cluster: accept a backup of another cluster.
+    """
+    cluster = client.connect().cluster
+    if backup.cluster != cluster and not other_cluster:
+        text = f"the backup is from the cluster {backup.cluster}, but this is {cluster}"
+        raise Conflict(text, "nothing was changed; to restore its files nevertheless, add --other-cluster")
+    client.connect().check_change({})
+    paths, entries = ["/".join(filter(None, path.split("/"))) for path in paths], backup.entries()
+    for path in paths:
+        if path not in entries:
+            raise NotFound(f"{path} is not in the backup", "nothing was changed")
+    chosen = [
+        entry
+        for path, entry in entries.items()
+        if not paths or any(path == wanted or path.startswith(f"{wanted}/") for wanted in paths)
+    ]
+    current = current_entries(client)
+    compared = {entry.path: compare(client, entry, current.get(entry.path)) for entry in chosen}
+    skipped = {path: reason for path in compared if (reason := exclusion_reason(path, paths))}
+    plan = {path: now for path, now in compared.items() if now != "same" and path not in skipped}
+    rows = [{"path": path, "present": now} for path, now in plan.items()]
+    held = restored_tree.find_guests(path for path, now in plan.items() if now == "missing")
+    held = sorted({*held} - {*restored_tree.find_guests(current)})
+    old = [path for path in skipped if compared[path] != "same"]
+    revived = find_revived(entry for entry in chosen if entry.path in plan)
+    result: dict[str, Any] = {"cluster": cluster, "revision": backup.revision, "plan": rows, "entries": []}
+    result |= {"held_guests": held, "revived": revived, **origin.to_json()}
+    result["skipped"] = [{"path": path, "message": skipped[path]} for path in old]
+    return RestorePlan(result, len(chosen), [entry for entry in chosen if entry.path in plan], paths, current)
+
+
+def restore_files(client: Client, plan: RestorePlan) -> Restoration:
+    """Write the planned files. Guests that return are held first, because they may be running elsewhere."""
+    if plan.result["held_guests"]:
+        client.mkdir(HELD_GUESTS, parents=True)
+    for vmid in plan.result["held_guests"]:
+        client.put(hold_path(vmid), held_guests.TEXT)
+    done = Restoration(plan.changed, plan.named, overwrite=True)
+    done.run(client, plan.current)
+    return done

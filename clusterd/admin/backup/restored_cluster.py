@@ -1,0 +1,165 @@
+"""Starts a cluster of one node from a backup, on a host that is in no cluster. new_host.py writes the files."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from cfs.tree.entries import StateImage
+from clusterd.admin import audit, create, discovery, guests, leave, storages
+from clusterd.admin.backup import access, new_host, restored_tree
+from clusterd.admin.backup.access import Revived
+from clusterd.admin.backup.archive import Backup
+from clusterd.admin.backup.new_host import NewHost, OldArbiter
+from clusterd.admin.backup.origin import Origin
+from clusterd.admin.names import LinkAddress
+from clusterd.admin.processes import service
+from clusterd.admin.report import Recorder, Report
+from clusterd.admin.undo import resume
+from clusterd.client import Client, Conflict, Failed, UsageError
+from clusterd.host import proxmox
+from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first
+from quorum.device.credentials import FORMER_PATH
+
+_SHOWN = 30
+_PROXMOX_STARTS = (
+    "Proxmox VE ignores the hold; if the original may be running, first run: "
+    "systemctl mask pve-guests pve-ha-lrm pve-ha-crm pvescheduler"
+)
+
+
+def check_no_cluster(paths: NodePaths) -> None:
+    """Raise Conflict if this host is in a cluster, and Denied if the user may not change its files."""
+    paths.check_permission()
+    if (present := create.cluster_config(paths)) is not None:
+        text = f"this host is in the cluster {present.cluster_name}, but clusterd is not running"
+        raise Conflict(text, "run clusterctl start, or clusterctl leave to give up this host's cluster")
+
+
+def choose_node(backup: Backup, name: str | None, ask: Callable[[str], str]) -> str:
+    """Return the old node that this host replaces: `name`, the one with this host's name, or the only one.
+
+    ask: puts a question to the user if there is no such node. It returns "" if nobody can answer.
+    Raises Failed and UsageError.
+    """
+    nodes, host = [*new_host.old_nodes(backup)], create.host_name()
+    if not nodes:
+        raise Failed("the backup's configuration has no nodes")
+    listed = _join_some(nodes)
+    name = name or (host if host in nodes else nodes[0] if len(nodes) == 1 else "")
+    name = name or ask(f"This host is named {host}. Whose place does it take ({listed})?")
+    if name not in nodes:
+        text = f"{name} is not a node in the backup" if name else f"this host's name, {host}, is not in the backup"
+        raise UsageError(text, f"add --as with one of {listed}")
+    return name
+
+
+def restore_cluster(
+    paths: NodePaths,
+    backup: Backup,
+    origin: Origin,
+    name: str,
+    links: Mapping[int, LinkAddress],
+    *,
+    confirm: Callable[[dict[str, Any]], None],
+    dry_run: bool,
+    report: Report,
+) -> dict[str, Any]:
+    """Make this host the only node of the backup's cluster, and start it. Call `check_no_cluster` first.
+
+    name:    the old node that this host replaces (`choose_node`).
+    links:   this host's addresses, where they differ from the old node's.
+    confirm: receives the result so far, after all warnings and before any change. It raises an error to cancel.
+    """
+    steps, held = Recorder(report), restored_tree.find_guests(backup.files)
+    host = new_host.plan_host(backup, name, dict(links))
+    node = {"id": host.id, "name": host.name, "addresses": [*host.links.values()]}
+    result: dict[str, Any] = {"cluster": backup.cluster, "node": node, **origin.to_json()}
+    revived, private = _find_access(new_host.check_restore(paths, backup, host))
+    result |= {"revived": revived, "private_files": private, "omitted_settings": host.omitted}
+    arbiter = new_host.old_arbiter(backup)
+    result |= {"arbiter": arbiter.host if arbiter else None, "held_guests": held, "next": _next_steps(arbiter, held)}
+    _warn(steps, host, discovery.warn_of_same_name(backup.cluster, set(host.links.values())))
+    for warning in (*service.find_obstacles(paths), *_describe_limits(paths, arbiter, held)):
+        steps.warn(warning)
+    for one in revived:
+        steps.warn(f"the backup revives the {access.describe(one)}")
+    if private:
+        listed = _join_some(private)
+        steps.warn(f"these private files, keys and rights return, even if they were revoked since: {listed}")
+    if dry_run:
+        return result | {"dry_run": True, "text": host.config.decode(), "warnings": steps.warnings}
+    confirm(result)
+    swap = resume.lock_host_files(paths)  # held until this process exits
+    leave.finish_leaving(paths, steps)
+    started = new_host.restore_host(paths, swap, backup, host, steps)
+    with Client(paths.socket, name="clusterctl") as client:
+        audit.log(client, f"cluster {backup.cluster} restored on {host.name} from a backup of {format_date(backup)}")
+    if origin.doubt:
+        steps.warn("an unverified backup allows no storage on this host: see `clusterctl storage list`")
+    else:
+        storages.allow_configured(paths, steps, steps.warn)
+    return result | {"pid": started.pid, "systemd": started.systemd, "warnings": steps.warnings, "steps": steps.steps}
+
+
+def format_date(backup: Backup) -> str:
+    """Return the local date and time at which a backup was made."""
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.time))
+
+
+def _find_access(tree: StateImage) -> tuple[list[Revived], list[str]]:
+    """Return the users and API tokens in a tree, and its other files that are not ordinary."""
+    revived, others = [], []
+    for path, entry in sorted(tree.entries.items()):
+        if not (entry.is_directory or access.is_ordinary(path) or path == FORMER_PATH):
+            found = access.find_revived({path: bytes(entry.data)})
+            revived += found
+            others += [] if found else [path]
+    return revived, others
+
+
+def _join_some(texts: Sequence[str]) -> str:
+    more = f" and {len(texts) - _SHOWN} more (see --dry-run --json)" if len(texts) > _SHOWN else ""
+    return ", ".join(text[:200] for text in texts[:_SHOWN]) + more
+
+
+def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[dict[str, str]]:
+    """Return the commands with which the copy takes the original's place, each with its host and its purpose."""
+    rows = []
+    if arbiter and not arbiter.signed_by_hand:
+        rows.append((arbiter.host, "clusterd-qnetd invite", f"on {arbiter.host}, create a new token"))
+    if arbiter:
+        rows.append(("here", arbiter.command, "on this host, take over the arbiter"))
+    if held:
+        rows.append(("here", "clusterctl guest release", "start the guests (only one: clusterctl guest start ID)"))
+    return [{"host": host, "command": command, "text": text} for host, command, text in rows]
+
+
+def _describe_limits(paths: NodePaths, arbiter: OldArbiter | None, held: list[int]) -> Iterator[str]:
+    """Yield a warning for each thing that the restored cluster does not take from the backup or from this host."""
+    if arbiter:
+        yield f"the arbiter {arbiter.host} is left out, because the original cluster may still use it"
+    if arbiter and arbiter.heuristics:
+        yield "its heuristics are left out too; set them again after `clusterctl arbiter setup`"
+    if held:
+        yield f"these guests are held, because the original cluster may still run them: {join_first(held)}"
+    if held and proxmox.is_installed():
+        yield _PROXMOX_STARTS
+    if create.standalone_config(paths) and (own := guests.find_guests(paths, create.node_names(paths)).own):
+        yield f"the files of this host's own guests are quarantined, which stops them: {join_first(own)}"
+
+
+def _warn(steps: Report, host: NewHost, same_name: str | None) -> None:
+    if same_name:
+        steps.warn(f"{same_name}; the old cluster may still be running")
+    if host.lost:
+        links = ", ".join(map(str, host.lost))
+        steps.warn(f"link {links} is removed: this host has no address for it; see clusterctl link add")
+    if host.omitted:
+        text = "these settings are left out, because they could name paths or grant rights on this host"
+        steps.warn(f"{text}: {_join_some(host.omitted)}; to set one again, use `clusterctl config set KEY VALUE`")
+    if create.host_name() != host.name:
+        steps.warn(f"this host is named {create.host_name()}; run hostnamectl set-hostname {shlex.quote(host.name)}")

@@ -1,0 +1,51 @@
+"""Requests a certificate from a corosync-qnetd, whose administrator must sign it by hand."""
+
+from __future__ import annotations
+
+import os
+from shlex import quote
+from typing import Any
+
+from clusterd.admin.quorum_device import Arbiter
+from clusterd.auth import certificates
+from clusterd.client import Failed
+from quorum.device.types import DEFAULT_PORT
+
+_DATABASE = "/etc/corosync/qnetd/nssdb"
+
+
+def request_certificate(cluster: str, arbiter: Arbiter, *, dry_run: bool) -> dict[str, Any]:
+    """Write a key and a request to the working directory. The result's `next` has the commands to run afterwards."""
+    if dry_run:
+        return {"qdevice": None, "dry_run": True, "changed": [], "warnings": []}
+    name = f"qdevice-{cluster}"
+    files = [f"{name}.key", f"{name}.crq"]
+    created = [] if all(map(os.path.exists, files)) else files  # an earlier request may already be signed
+    if created:
+        for path, data in zip(created, certificates.create_request(cluster), strict=True):
+            _write(path, data)
+    return {"qdevice": None, "dry_run": False, "changed": created, "next": _instructions(arbiter, cluster, name)}
+
+
+def _instructions(arbiter: Arbiter, cluster: str, name: str) -> list[dict[str, str]]:
+    """Return the commands that lead to a signed certificate, each with the host on which to run it."""
+    host, there = arbiter.host, f"root@{f'[{arbiter.host}]' if ':' in arbiter.host else arbiter.host}"
+    files = [f"--certificate {quote(file)}" for file in ("qnetd-cacert.crt", f"cluster-{cluster}.crt", f"{name}.key")]
+    port = "" if arbiter.port == DEFAULT_PORT else f" --port {arbiter.port}"
+    return [
+        {"host": "here", "command": f"scp {quote(f'{name}.crq')} {there}:/tmp/"},
+        {"host": host, "command": f"corosync-qnetd-certutil -s -c /tmp/{quote(f'{name}.crq')} -n {quote(cluster)}"},
+        {"host": "here", "command": f"scp {there}:{_DATABASE}/qnetd-cacert.crt ."},
+        {"host": "here", "command": f"scp {there}:{_DATABASE}/{quote(f'cluster-{cluster}.crt')} ."},
+        {"host": "here", "command": f"clusterctl qdevice setup {host}{port} --corosync {' '.join(files)}"},
+    ]
+
+
+def _write(path: str, data: bytes) -> None:
+    """Write a file that only this user can read."""
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(data)
+    except OSError as error:
+        raise Failed(f"{path}: {error.strerror}", "run the command in a directory of your own") from None

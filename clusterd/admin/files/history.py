@@ -1,0 +1,124 @@
+"""Lists, compares and restores earlier versions of files, from the history that each node keeps."""
+
+from __future__ import annotations
+
+from difflib import unified_diff
+from shlex import quote
+from typing import TYPE_CHECKING, Any
+
+from clusterd.client import Client, NotFound, UsageError
+
+if TYPE_CHECKING:
+    from clusterd.admin.files.restoring import Restoration
+    from clusterd.control.responses.files import PastEntry
+
+_NOW = 2**63 - 1
+
+
+def list_changes(client: Client, path: str, limit: int) -> dict[str, Any]:
+    """Return the latest changes at and below a path, each with the name of its node. Raises NotFound."""
+    path = _plain(path)
+    found = client.history(path, limit)
+    names = {node["id"]: node["name"] for node in client.nodes()["nodes"]}
+    if path and not found["changes"]:
+        raise NotFound(f"{path}: no such entry, and this node has no record of one")
+    rows = [{**one, "node": names.get(one["writer"]) if one["writer"] else None} for one in found["changes"]]
+    return {**found, "changes": rows}
+
+
+def compare_versions(client: Client, path: str, before: int | None, after: int | None) -> dict[str, Any]:
+    """Return the files at and below a path that differ between two revisions. Raises NotFound.
+
+    before: by default, the revision before the latest change.
+    after:  by default, the current revision.
+    """
+    path = _plain(path)
+    if before is None:
+        latest = client.history(path, 1)["changes"]
+        before = latest[0]["revision"] - 1 if latest else _NOW
+    old, new = _read(client, path, before), _read(client, path, _NOW if after is None else after)
+    if not old and not new:
+        raise NotFound(f"{path}: did not exist in either version")
+    label = "now" if after is None else f"revision {after}"
+    files = [
+        _compare(name, old.get(name), new.get(name), (f"revision {before}", label))
+        for name in sorted(old.keys() | new.keys())
+        if old.get(name) != new.get(name)
+    ]
+    return {"path": path, "revision": before, "to": after, "files": files}
+
+
+def format_differences(result: dict[str, Any]) -> str:
+    """Return the result of `compare_versions` as a patch, with one line for each binary file."""
+    texts = [one["diff"] if one["diff"] is not None else _describe_sizes(one) for one in result["files"]]
+    return "".join(texts).removesuffix("\n") or "no differences"
+
+
+def restore_version(client: Client, path: str, revision: int | None) -> tuple[dict[str, Any], Restoration]:
+    """Write an earlier version of a file or directory as a new one. Return the result, and its details.
+
+    revision: None for the version before the entry was deleted. Raises UsageError if it has not been deleted.
+    """
+    from cfs.log.dropped_tail import DiscardedEntry
+    from clusterd.admin.files.restoring import Restoration, current_entries
+
+    client.connect().check_change({})
+    path = _plain(path)
+    current = current_entries(client, path)  # first, so that a later change is noticed
+    if revision is None:
+        revision = _find_last_version(client, path, exists=not path or path in current)
+    chosen = [
+        DiscardedEntry(name, "dir" if entry["type"] == "dir" else "file", entry["data"], len(entry["data"]), None, 0, 0)
+        for name, entry in _by_present_name(path, client.at(path, revision)).items()
+    ]
+    done = Restoration(chosen, [path], overwrite=True)
+    done.run(client, current)
+    return {"path": path, "revision": revision, "entries": done.rows, "revived": done.revived}, done
+
+
+def _find_last_version(client: Client, path: str, exists: bool) -> int:
+    """Return the last revision before an entry was deleted. Raises UsageError if the user must choose one."""
+    hint = f"nothing was changed; add --revision with one from `clusterctl fs log {quote(path or '/')}`"
+    if exists:
+        raise UsageError(f"{path or '/'} exists, so the version to restore must be given", hint)
+    latest = list_changes(client, path, 1)["changes"][0]
+    if latest["op"] != "rm":
+        raise UsageError(f"{path} was not deleted, but moved or lost", hint)
+    return int(latest["revision"]) - 1
+
+
+def _plain(path: str) -> str:
+    return "/".join(filter(None, path.split("/")))
+
+
+def _read(client: Client, path: str, revision: int) -> dict[str, bytes]:
+    """Return the files at and below a path as they were at a revision, by their present names."""
+    try:
+        entries = client.at(path, revision)
+    except NotFound:
+        return {}
+    return {name: entry["data"] for name, entry in _by_present_name(path, entries).items() if entry["type"] == "file"}
+
+
+def _by_present_name(path: str, entries: list[PastEntry]) -> dict[str, PastEntry]:
+    """Return the entries by path. If `path` was renamed since, they have the names that they would have now."""
+    then = entries[0]["path"] if path and entries else ""
+    return {path + entry["path"][len(then) :]: entry for entry in entries}
+
+
+def _compare(path: str, old: bytes | None, new: bytes | None, labels: tuple[str, str]) -> dict[str, Any]:
+    """Return a file's sizes and the unified diff of its two versions, or None instead if it is not a text file."""
+    sizes = {"path": path, "before": None if old is None else len(old), "after": None if new is None else len(new)}
+    try:
+        before, after = ((data or b"").decode().splitlines(keepends=True) for data in (old, new))
+    except UnicodeDecodeError:
+        return {**sizes, "diff": None}
+    names = ("/dev/null" if old is None else path, "/dev/null" if new is None else path)
+    lines = unified_diff(before, after, *names, *labels)
+    whole = (line if line.endswith("\n") else f"{line}\n\\ No newline at end of file\n" for line in lines)
+    return {**sizes, "diff": "".join(whole)}
+
+
+def _describe_sizes(row: dict[str, Any]) -> str:
+    before, after = ("missing" if size is None else f"{size} bytes" for size in (row["before"], row["after"]))
+    return f"Binary file {row['path']} differs: {before}, {after}\n"

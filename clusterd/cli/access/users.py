@@ -1,0 +1,179 @@
+"""`user ...`: manages the users of the web interface."""
+
+from __future__ import annotations
+
+import sys
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from clusterd.auth.credentials import Role
+from clusterd.cli import options
+from clusterd.cli.cluster.new_password import read_new_password
+from clusterd.cli.declare import argument, command
+from clusterd.cli.steps import is_interactive, read_code
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import Value, one_of
+from clusterd.client import Denied, UsageError
+
+if TYPE_CHECKING:
+    from clusterd.auth.totp import Factor
+
+_TRIES = 3
+
+
+def _parse_name(text: str) -> str:
+    from clusterd.admin.accounts import parse_name
+
+    return parse_name(text)
+
+
+NAME = Value(_parse_name)
+role_option = click.option(
+    "--role",
+    metavar="ROLE",
+    type=one_of("viewer", "admin"),
+    default="viewer",
+    help="viewer (default) may only read, admin may change",
+)
+_user = argument("name", "name of the user", NAME)
+_password_file = options.secret_file("password", "the password")
+
+
+@command
+@_user
+@role_option
+@_password_file
+@options.dry_run
+def add(ui: Terminal, name: str, role: Role, password_file: str | None, dry_run: bool) -> None:
+    """Add a user of the web interface.
+
+    The user `admin` always exists. Its password is the cluster's password, which
+    `clusterctl password` sets.
+    """
+    from clusterd.admin.accounts import add_user
+
+    with ui.client() as client:
+        result = add_user(client, name, role, partial(_read_password, name, password_file), dry_run=dry_run)
+    print_change(ui, result, f"{name} already exists with the role {role}; nothing was changed")
+
+
+@command
+def list_(ui: Terminal) -> None:
+    """List the users of the web interface."""
+    from clusterd.admin.accounts import list_users
+
+    with ui.client() as client:
+        result = list_users(client)
+
+    def human() -> Any:
+        from clusterd.cli.render import new_table
+
+        table = new_table(("User", "left"), ("Role", "left"), ("Second factor", "left"))
+        for user in result["users"]:
+            role = user["role"] or "none: the record is damaged"
+            table.add_row(user["name"], role, "TOTP" if user["totp"] else "none")
+        return table
+
+    ui.print_answer(result, human)
+
+
+@command
+@_user
+@_password_file
+@options.dry_run
+def password(ui: Terminal, name: str, password_file: str | None, dry_run: bool) -> None:
+    """Change a user's password.
+
+    This ends all sessions of the user.
+    """
+    from clusterd.admin.accounts import set_password
+
+    with ui.client() as client:
+        print_change(ui, set_password(client, name, partial(_read_password, name, password_file), dry_run=dry_run))
+
+
+@command
+@_user
+@options.dry_run
+def enable_totp(ui: Terminal, name: str, dry_run: bool) -> None:
+    """Give a user a second factor (an authenticator app).
+
+    The command shows a QR code for the app, and asks for the app's first code.
+    Without a terminal, it reads the code from stdin. This ends all sessions of the
+    user. If `admin` has a second factor, joining with the password needs it too.
+    """
+    from clusterd.admin import accounts
+
+    with ui.client() as client:
+        result = accounts.enable_totp(client, name, partial(_verify, ui), dry_run=dry_run)
+    replace = f"to replace it, first run `clusterctl user reset-totp {name}`"
+    print_change(ui, result, f"{name} already has a second factor; nothing was changed; {replace}")
+
+
+@command
+@_user
+@options.dry_run
+def reset_totp(ui: Terminal, name: str, dry_run: bool) -> None:
+    """Remove a user's second factor.
+
+    This ends all sessions of the user. It needs quorum; the link from
+    `clusterctl web` logs in without.
+    """
+    from clusterd.admin import accounts
+
+    with ui.client() as client:
+        result = accounts.reset_totp(client, name, dry_run=dry_run)
+    print_change(ui, result, f"{name} already has no second factor; nothing was changed")
+
+
+@command
+@_user
+@options.dry_run
+def remove(ui: Terminal, name: str, dry_run: bool) -> None:
+    """Remove a user of the web interface.
+
+    This ends all sessions of the user.
+    """
+    from clusterd.admin.accounts import remove_user
+
+    with ui.client() as client:
+        result = remove_user(client, name, dry_run=dry_run)
+    print_change(ui, result, f"user {name} is already removed; nothing was changed")
+
+
+def print_change(ui: Terminal, result: dict[str, Any], already: str = "") -> None:
+    """Print the change in a result, or the text `already` if there is none."""
+    ui.print_answer(result, lambda: "\n".join(result["changed"]) or already)
+
+
+def _read_password(name: str, file: str | None) -> str:
+    return read_new_password(file, f"Password for {name}", (name,))
+
+
+def _verify(ui: Terminal, factor: Factor, uri: str) -> Factor:
+    """Print the key for the app, and ask for a code. Return the factor with that code used up.
+
+    Raises Denied and UsageError.
+    """
+    from clusterd.cli.cluster.join import format_qr
+
+    out = sys.stderr if ui.json else sys.stdout  # with --json, standard output is reserved for the result
+    if out.isatty():
+        out.write(f"Scan this with an authenticator app:\n\n{format_qr(uri)}\n\n")
+    out.write(f"Key: {factor.key}\nURI: {uri}\n\n")
+    out.flush()
+    for left in reversed(range(_TRIES if is_interactive() else 1)):
+        try:
+            code = read_code(None if is_interactive() else "-", "Code from the app")
+        except UsageError:
+            if not left:
+                raise
+            code = ""
+        if (step := factor.find_step(code, time.time())) is not None:
+            return factor._replace(step=step)
+        if left:
+            sys.stderr.write("The code is wrong. Try again.\n")
+    raise Denied("the code is wrong; nothing was changed", "compare the clocks of the device and this node")

@@ -1,0 +1,195 @@
+"""Describes the situation before a recovery, its plan and its result."""
+
+from __future__ import annotations
+
+import textwrap
+import time
+from collections.abc import Iterable, Iterator, Sized
+from typing import TYPE_CHECKING
+
+from clusterd.admin.recovery import find_obstacle
+from clusterd.cli.output import printable
+from clusterd.text import join_names, plural
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery
+
+_WIDTH = 79
+_NOTHING = "There is nothing to recover: a majority of the nodes is online and synced."
+
+
+def describe_situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
+    """Yield the lines shown before the confirmation: nodes, possible losses and the plan."""
+    if not seen["needed"]:
+        yield _NOTHING
+        return
+    listed, online = len(seen["missing"]) + len(seen["members"]), len(seen["members"])
+    yield f"Cluster {printable(seen['cluster'])}: {online} of {listed} nodes {'is' if online == 1 else 'are'} online."
+    if seen["reason"]:
+        yield from _wrapped(f"{seen['reason'][0].upper()}{seen['reason'][1:]}.")
+    if seen["removed"]:
+        nodes = _joined([f"node {node}" for node in seen["removed"]])
+        counts = "was removed but still counts" if len(seen["removed"]) == 1 else "were removed but still count"
+        yield from _wrapped(f"{nodes[0].upper()}{nodes[1:]} {counts} toward the majority that must hold the files.")
+    yield ""
+    for missing in seen["missing"]:
+        yield from _wrapped(_missing(missing), "  missing  ", " " * 11)
+    for copy in seen["copies"]:
+        yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
+    yield ""
+    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen))):
+        yield from _wrapped(paragraph)
+        yield ""
+    if obstacle := printable(find_obstacle(seen)):
+        yield from _wrapped(f"Recovery is not possible now: {obstacle}.")
+        return
+    yield f"clusterctl recover {'would' if dry_run else 'will'}:"
+    for number, step in enumerate(_plan(seen), 1):
+        yield from _wrapped(f"{number}. {step}", "  ", "     ")
+    if seen["missing"]:
+        yield ""
+        names = _names(seen["missing"])
+        yield from _wrapped(
+            f"Make sure that {names} {_is(seen['missing'])} switched off and will stay off until reinstalled. "
+            "A node that has only lost its connection is still running and may continue on its own."
+        )
+    if dry_run:
+        yield f"\nTo recover without confirmation, run: clusterctl recover --yes {seen['revision']}"
+
+
+def _missing(missing: Missing) -> str:
+    """Describe a missing node."""
+    last = f"last seen {_time(missing['last_heard'])}" if missing["last_heard"] else "not seen since clusterd started"
+    text = "responds on the network" if missing["answers"] else last
+    if missing["ahead"]:
+        text += ", had writes that no online node has"
+    return f"{printable(missing['name'])}: {text}"
+
+
+def _copy(copy: Copy, seen: Recovery) -> str:
+    """Describe the files on an online node."""
+    wrote = f", last write {_time(copy['last_write'])}" if copy["last_write"] else ""
+    later = copy.get("unsettled")
+    more = f", {plural(later, 'later write')} not yet committed" if later else ""
+    text = f"revision {copy['revision']}{wrote}{more}, epoch {copy['epoch'] or '-'}"
+    if not copy["reliable"]:
+        text = f"damaged, readable up to {text}" if copy["log_index"] else "no readable files"
+        text += ", but files are missing" * bool(copy["log_index"] and copy.get("partial"))
+    elif copy["id"] != seen["node_id"]:
+        text += ", identical files" if copy["same"] else ", different files"
+    return f"{printable(copy['name'])}{' (this node)' * (copy['id'] == seen['node_id'])}: {text}"
+
+
+def _damage(seen: Recovery) -> str:
+    """Describe what this node's damaged store may lack, and which other damaged stores have later writes."""
+    own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
+    sentences = []
+    if loss := seen.get("loss"):
+        sentences.append(f"The store of {printable(seen['node_name'])} is damaged: {printable(loss)}.")
+        if own is not None and own["last_write"]:
+            sentences.append(f"Any write after {_time(own['last_write'])} may be missing.")
+    if later := _damaged_and_later(seen):
+        sentences.append(f"The damaged store of {_joined(later)} has later writes, which this node lacks.")
+    return " ".join(sentences)
+
+
+def _damaged_and_later(seen: Recovery) -> list[str]:
+    """Return the nodes whose damaged stores have a longer log than this node."""
+    own = max((copy["log_index"] for copy in seen["copies"] if copy["id"] == seen["node_id"]), default=0)
+    return [copy["name"] for copy in seen["copies"] if not copy["reliable"] and copy["log_index"] > own]
+
+
+def _loss(seen: Recovery) -> str:
+    """Describe which writes may be lost."""
+    if seen["alarm"]:
+        return (
+            "There are two histories, each with writes acknowledged by a majority. Only one can be kept: that of this "
+            f"node, {printable(seen['node_name'])}. The other is quarantined on the nodes that have it (clusterctl fs "
+            "discarded). To keep the other one instead, run this command on one of those nodes."
+        )
+    known_as = {node["id"]: node["name"] for node in (*seen["missing"], *seen["copies"])}
+    if (seen.get("loss") or _damaged_and_later(seen)) and not seen["missing"] and not seen["removed"]:
+        return "Damaged stores are quarantined on their nodes: clusterctl fs discarded."
+    names = _joined([known_as.get(node, f"node {node}") for node in seen["gone"]])
+    if seen["may_be_lost"]:
+        own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
+        since = f" after {_time(own['last_write'])}" if own and own["last_write"] else ""
+        ahead = [missing for missing in seen["missing"] if missing["ahead"]]
+        known = f"{_names(ahead)} definitely had such writes." if ahead else "No such writes are known."
+        return (
+            f"Writes may be lost: {names} made up a majority of the data holders, so they may have acknowledged "
+            f"writes{since} that no online node has. {known} If a missing node returns with its old disk, such writes "
+            "are quarantined there."
+        )
+    if names:
+        return (
+            f"No write acknowledged by a majority is lost: {names} had no majority without the online nodes. Writes "
+            "that a missing node made alone, with two_node or after a manual override, are quarantined if it returns."
+        )
+    return "No writes are known to be lost."
+
+
+def _revival(seen: Recovery) -> str:
+    """Warn that lost writes may have withdrawn access. No online node can tell which."""
+    if not (seen["alarm"] or seen["may_be_lost"] or seen.get("loss") or _damaged_and_later(seen)):
+        return ""
+    return (
+        "If a lost write revoked a user or an API token, or changed a password, the old secret is valid again. "
+        "Afterwards, check `clusterctl user list` and `clusterctl api-token list`."
+    )
+
+
+def _plan(seen: Recovery) -> Iterator[str]:
+    """Yield the steps of the recovery."""
+    arbiter = seen.get("arbiter")
+    if arbiter == "connected":
+        yield "have the arbiter record that these files count from now on, so that it votes for this node"
+    elif not seen["quorate"]:
+        yield "lower the expected votes to those of the online nodes, so that these nodes become quorate"
+    yield f"make the {'readable ' * bool(seen.get('loss'))}files of {printable(seen['node_name'])} authoritative"
+    if seen["missing"]:
+        keys = "its" if len(seen["missing"]) == 1 else "their"
+        yield f"remove {_names(seen['missing'])} from the configuration and invalidate {keys} keys"
+    if arbiter == "lost":
+        yield "remove the arbiter, because it cannot record the recovery"
+    elif seen.get("removes_arbiter"):
+        yield "remove the arbiter, whose votes would prevent that. Afterwards, run `clusterctl arbiter setup` again"
+
+
+def describe_result(answer: Recovered) -> Iterator[str]:
+    """Yield the completed and the remaining steps."""
+    for step in answer["done"]:
+        yield f"done     {printable(step['text'])}"
+    for step in answer["remaining"]:
+        yield from _wrapped(f"pending  {printable(step['text'])}", "", "         ")
+    if loss := answer.get("loss"):
+        yield from _wrapped(f"Check the files, because the store was damaged: {printable(loss)}.")
+    if answer["remaining"]:
+        yield "To complete the recovery, remove each of these nodes: clusterctl node remove NAME"
+    elif any(step["what"] == "nodes" for step in answer["done"]):
+        yield "The cluster has been recovered. Add new nodes before another one fails."
+    else:
+        yield "The cluster has been recovered."
+
+
+def _names(nodes: Iterable[Missing]) -> str:
+    return _joined([node["name"] for node in nodes])
+
+
+def _joined(names: list[str]) -> str:
+    return printable(join_names(names, limit=len(names)))
+
+
+def _is(nodes: Sized) -> str:
+    return "is" if len(nodes) == 1 else "are"
+
+
+def _time(then: float | None) -> str:
+    """Format a Unix time, omitting today's date."""
+    when = time.localtime(then)
+    today = when[:3] == time.localtime()[:3]
+    return time.strftime("%H:%M:%S" if today else "%Y-%m-%d %H:%M:%S", when)
+
+
+def _wrapped(text: str, first: str = "", then: str = "") -> list[str]:
+    return textwrap.wrap(text, _WIDTH, initial_indent=first, subsequent_indent=then, break_on_hyphens=False)

@@ -1,0 +1,28 @@
+"""Finds the next step for a node that has refused a change for lack of quorum."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterd.text import join_names
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Status
+
+
+def regain_quorum(status: Status) -> str:
+    """Return what makes changes possible again on a node that has refused one."""
+    away = [node["name"] for node in status["nodes"] if not node["online"] and not node["local"]]
+    if status["cluster"].get("removed"):
+        return "this node was removed from the cluster, so run the command on a member"
+    gives_way = next((node.get("gives_way") for node in status["nodes"] if node["local"]), None)
+    if gives_way == "disk_recovering":
+        return "this node returns within a minute, so try again"
+    if gives_way:
+        return "free some space on this node, or repair the disk; `clusterctl status` shows more"
+    if status["quorum"]["quorate"] and status["store"]["writable"]:
+        return "the node has its quorum again, so try again"
+    if status["quorum"]["quorate"] or not away:
+        return "run `clusterctl status` to see why"
+    they = "it is" if len(away) == 1 else "they are"
+    return f"bring back {join_names(away)}, or if {they} lost for good, run `clusterctl recover`"
