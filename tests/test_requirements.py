@@ -48,10 +48,22 @@ def test_every_requirement_has_one_row() -> None:
     assert [number for row in rows() for number in row.numbers] == wanted
 
 
-def test_proven_requirements_name_existing_tests() -> None:
-    """Each proven requirement names existing tests; the others give a reason instead."""
+def runs_real_processes(test: str) -> bool:
+    file = test.partition("::")[0]
+    return file.startswith(("tests/live/", "tests/mounted/", "tests/torture/")) or (
+        file.startswith("tests/guests/") and "needs_qemu" in (ROOT / file).read_text()
+    )
+
+
+def test_only_real_processes_prove_a_requirement() -> None:
+    proven = [row for row in rows() if row.here.startswith("proven")]
+    assert [row.numbers for row in proven if not any(map(runs_real_processes, row.tests))] == []
+
+
+def test_requirements_name_existing_tests() -> None:
+    """Each row names existing tests, or gives the reason why it is outside."""
     for row in rows():
-        word = re.match(r"(proven)\b|(later|outside): \S", row.here)
+        word = re.match(r"(proven\b|checked\b|partly: \S)|outside: \S", row.here)
         assert word, row
         assert bool(row.tests) == bool(word[1]), row
         assert [test for test in row.tests if not exists(test)] == [], row.numbers

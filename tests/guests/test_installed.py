@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.guests.site import needs_qemu
+from tests.harness.examples import example
 from tests.harness.hosts import NamespaceHost, hosts, run_parallel
 from tests.harness.systemd_host import boot_systemd
 from tests.harness.waiting import wait_until
@@ -90,10 +91,7 @@ def test_r257_the_example_of_the_manual(nodes: list[NamespaceHost]) -> None:
     """The guest announces its address to the new bridge, and leaves no device and no unit behind."""
     one, tre = nodes
     wait_counting(one)
-    assert (
-        "ready to receive at 10.1.2.2"
-        in one.run_line("qm migrate 106 tre --online --migration_network 10.1.2.0/24").stdout
-    )
+    assert "ready to receive at 10.1.2.2" in one.run_line(example("docs/how-to/move-a-guest.md", "qm migrate")).stdout
     wait_counting(tre)
     numbers = list(map(int, (counts(one) + counts(tre)).split()[:-1]))
     assert numbers == list(range(1, len(numbers) + 1))

@@ -13,14 +13,14 @@ import pytest
 from clusterd.lab import actions
 from guests.qemu.places import Places
 from tests.guests.site import needs_qemu
-from tests.harness.processes import ROOT
+from tests.harness.examples import examples
 from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path) -> None:
-    section = (ROOT / "docs/start/try-a-guest.md").read_text()
+    section = "".join(examples("docs/start/try-a-guest.md"))
     name, console = f"guests-{os.getpid()}", None
     environment = {**os.environ, "CLUSTERD_LAB": name}
     try:

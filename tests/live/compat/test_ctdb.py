@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.arbitrated import create_cluster
+from tests.harness.examples import example
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
@@ -19,8 +20,6 @@ pytestmark = [
 CONFIG = """
 [logging]
     location = file:/var/log/ctdb.log
-[cluster]
-    cluster lock = !{clusterctl} lock ctdb samba
 [legacy]
     realtime scheduling = false
 """
@@ -40,10 +39,11 @@ def leader(members: list[NamespaceHost]) -> NamespaceHost | None:
 
 @pytest.mark.system
 def test_another_node_leads_after_the_leader_has_died(tmp_path: Path) -> None:
+    lock = example("docs/reference/corosync-programs.md", "cluster lock").replace("/usr", str(tmp_path))
     with hosts(tmp_path, ["n1", "n2", "n3"]) as members:
         create_cluster("prod", members)
         for host in members:
-            host.run("tee", "/etc/ctdb/ctdb.conf", stdin=CONFIG.format(clusterctl=tmp_path / "bin/clusterctl"))
+            host.run("tee", "/etc/ctdb/ctdb.conf", stdin=CONFIG + lock)
             host.run("tee", "/etc/ctdb/nodes", stdin="".join(f"{one.address()}\n" for one in members))
             host.run("tee", "/etc/ctdb/ctdb.tunables", stdin="KeepaliveInterval=1\n")  # detects a death in 5 s, not 25
             host.run_line("mkdir /run/ctdb && ctdbd >/dev/null 2>&1")

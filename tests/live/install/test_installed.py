@@ -12,6 +12,7 @@ import pytest
 
 from clusterd.admin.processes.service import UNITS
 from tests.harness import corosync_peers
+from tests.harness.examples import example
 from tests.harness.hosts import NamespaceHost, hosts, run_parallel
 from tests.harness.processes import ROOT
 from tests.harness.setup_page import SetupPage
@@ -142,12 +143,6 @@ ln -s nodes/hp1/openvz openvz
 """
 
 
-def documented(page: str, command: str) -> str:
-    """Return a command, which the page must show, in one or more lines."""
-    assert command in " ".join((ROOT / "docs" / page).read_text().replace("\\\n", "").split())
-    return command
-
-
 @pytest.mark.needs("root", *corosync_peers.PROGRAMS)
 def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path: Path) -> None:
     """The steps in docs/move/ keep the node ids, addresses and files."""
@@ -161,18 +156,17 @@ def test_a_cluster_of_corosync_and_pmxcfs_is_taken_over(package: Path, tmp_path:
             host.run("tee", "/etc/corosync/corosync.conf", stdin=OLD_CONFIG)
             host.run("corosync")
         wait_until(lambda: "Total votes:      2" in one.run("corosync-quorumtool", "-s", check=False).stdout)
-        line = documented("move/from-corosync.md", "clusterctl import")
+        check = example("docs/move/from-corosync.md", "import --dry-run")
+        run_parallel(*(lambda host=host: host.run_line(check) for host in (one, two)))
+        line = example("docs/move/from-corosync.md", "import\n").strip()
         run_parallel(*(lambda host=host: host.run_line(f"{line} --yes") for host in (one, two)))
         nodes = json.loads(two.run(CTL, "nodes", "--json").stdout)["nodes"]
         assert [(node["id"], node["name"], node["online"]) for node in nodes] == [(11, "hp1", True), (12, "hp2", True)]
 
         one.run_line(OLD_TREE)
-        options = "--exclude='./.*' --exclude=./corosync.conf --exclude=./priv/lock "
-        options += "--exclude='pve-root-ca.*' --exclude='pve-ssl.*' "
-        options += "--exclude=./local --exclude=./qemu-server --exclude=./lxc --exclude=./openvz ."
-        pack = documented("move/from-proxmox-ve.md", f"tar -C /etc/pve -czf /root/pve.tar.gz {options}")
+        pack = example("docs/move/from-proxmox-ve.md", "-czf")
         one.run_line(pack.replace("/etc/pve", "/mnt/old").replace("/root", "/mnt"))
-        one.run_line(f"cd /mnt && {documented('move/from-proxmox-ve.md', 'tar -C /etc/pve -xzf pve.tar.gz')}")
+        one.run_line("cd /mnt && " + example("docs/move/from-proxmox-ve.md", "-xzf"))
         assert two.run_line("cat /etc/pve/storage.cfg /etc/pve/qemu-server/100.conf").stdout == "old\nmemory: 2048\n"
         assert "cluster_name: old" in two.run("cat", "/etc/pve/corosync.conf").stdout
         assert "all certificates are already valid" in one.run(CTL, "updatecerts").stdout

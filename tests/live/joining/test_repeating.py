@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.clusterd.cli.test_repeating import CLUSTER, HOST
+from tests.harness.examples import example
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.processes import ROOT
 
@@ -54,7 +55,7 @@ def test_repeated_commands_change_nothing(tmp_path: Path) -> None:
 @pytest.mark.system
 def test_a_playbook_builds_a_cluster_and_then_changes_nothing(tmp_path: Path) -> None:
     """The playbook in docs/how-to/use-ansible.md can be run again at any time."""
-    playbook = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/how-to/use-ansible.md").read_text(), re.DOTALL)[0]
+    playbook = example("docs/how-to/use-ansible.md", "hosts: cluster")
     (tmp_path / "cluster.yml").write_text(playbook)
     with hosts(tmp_path, ["hp1", "hp2", "hp3"]) as made:
         rows = [f"{host.name} ansible_python_interpreter={python_of(host)}" for host in made]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import socket
 import ssl
@@ -20,6 +19,7 @@ import pytest
 
 from clusterd.web.app import HERE
 from tests.harness.cluster import Cluster
+from tests.harness.examples import example
 from tests.harness.processes import DIE_WITH_US, ROOT
 from tests.harness.waiting import wait_until
 
@@ -57,7 +57,7 @@ def test_prometheus_finds_and_monitors_all_nodes(lab: Callable[..., Cluster], tm
 
 def configure(place: Path, cluster: Cluster, names: dict[str, str]) -> None:
     """Follow docs/how-to/monitor-a-cluster.md. names: name in the documentation -> address."""
-    text = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/how-to/monitor-a-cluster.md").read_text(), re.DOTALL)[0]
+    text = example("docs/how-to/monitor-a-cluster.md", "scrape_configs")
     for name, address in names.items():
         assert name in text
         text = text.replace(name, address)
