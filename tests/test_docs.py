@@ -11,6 +11,7 @@ import click
 import pytest
 
 from clusterd.cli.parse import UsageProblem, parse
+from clusterd.cli.root import ALIASES
 from tests import keys_page
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -162,6 +163,12 @@ def test_pages_that_the_code_names_exist() -> None:
     """Every `docs/FOLDER/PAGE.md` in a message, docstring or test is a page."""
     named = {page for file in source_files() for page in re.findall(r"docs/[a-z/-]+\.md", file.read_text())}
     assert named - set(names(PAGES)) == set()
+
+
+def test_pages_use_no_old_command_words() -> None:
+    """The aliases of version 0.3 appear only in the release notes and in the reference of the commands."""
+    pages = [page for page in PAGES if page.name not in ("release-notes.md", "commands.md")]
+    assert [one for page in pages for one in commands(page.read_text()) if one.split()[0] in ALIASES] == []
 
 
 def test_targets_of_make_exist() -> None:
