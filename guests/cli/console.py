@@ -10,9 +10,12 @@ import tty
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from clusterd.cli.declare import command
 from clusterd.cli.output import printable
+from clusterd.cli.terminal import Terminal
 from clusterd.client import Conflict, UsageError
-from guests.cli.session import Session, command
+from guests.admin.session import Session
+from guests.cli.runner import guest_id, with_session
 from guests.cluster import tree
 from guests.cluster.calls import Call
 
@@ -22,12 +25,18 @@ _PIECE = 1024
 
 
 @command
-async def console(session: Session) -> int:
-    if session.context.json:
+@guest_id
+@with_session
+async def console(ui: Terminal, session: Session, vmid: int) -> None:
+    """Attach to its serial port, on any node.
+
+    The console follows the guest when it moves. Press Ctrl-O to leave.
+    """
+    if ui.json:
         raise UsageError("a console has no --json")
-    guest, backlog = await session.guest(), _RECENT
-    exchange, keys = await session.exchange(), asyncio.Queue[bytes](1)
-    session.context.prepare_stream()
+    guest, backlog = await session.read_guest(vmid), _RECENT
+    exchange, keys = await session.join_group(), asyncio.Queue[bytes](1)
+    ui.prepare_stream()
     reading = asyncio.create_task(_read_keys(keys))
     with _raw_terminal() as is_terminal:
         while True:
@@ -36,24 +45,24 @@ async def console(session: Session) -> int:
                 async with exchange.call(node, "console", vmid=guest.vmid, backlog=backlog) as call:
                     await call.expect("attached")
                     _notify(f"guest {guest.vmid} on {guest.node}; press Ctrl-{'O' if is_terminal else 'C'} to leave")
-                    if not await _relay(session, call, keys, reading):
-                        return 0
+                    if not await _relay(ui, call, keys, reading):
+                        return
             except Conflict:
                 if backlog == _RECENT:
                     raise
-            before, guest, backlog = guest.node, await session.guest(), _ALL
+            before, guest, backlog = guest.node, await session.read_guest(vmid), _ALL
             if guest.node == before:
                 _notify(f"guest {guest.vmid} is off")
-                return 0
+                return
 
 
-async def _relay(session: Session, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
-    """Relay until the guest's QEMU ends, and return True; or until the user leaves, and return False."""
+async def _relay(ui: Terminal, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
+    """Relay input and output. Return True when the guest's QEMU ends, and False when the user leaves."""
 
     async def show() -> None:
         while (message := await call.receive()).kind != "done":
             if isinstance(data := message.fields.get("data"), bytes):
-                session.context.write(data)
+                ui.write(data)
 
     async def send() -> None:
         while True:
@@ -71,7 +80,7 @@ async def _relay(session: Session, call: Call, keys: asyncio.Queue[bytes], readi
 
 
 async def _read_keys(keys: asyncio.Queue[bytes]) -> None:
-    """Pass on standard input. Return when the user leaves; the end of the input does not end the console."""
+    """Queue standard input until the user presses Ctrl-O. The end of the input does not close the console."""
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
     while sys.stdin is not None:
         with suppress(PermissionError):  # a file is always readable

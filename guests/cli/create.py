@@ -2,181 +2,84 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import stat
-import tempfile
-from contextlib import ExitStack, suppress
-from functools import partial
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
-from clusterd.cli.context import CommandContext
-from clusterd.client import ClientError, Denied, Failed, UsageError
-from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
-from clusterd.paths import STORAGES
-from clusterd.text import format_size
-from guests.cli.session import Session, command
-from guests.cluster import numbers, tree
-from guests.cluster.overview import require_own_management
-from guests.config import counter
-from guests.config.guest_file import guest_path
-from guests.config.storage import Storages, Volume
-from guests.qemu.folders import is_private, name_of
-from guests.qemu.images import ImageFile, NeedsOtherFile, convert_image, detect_format, measure_image
-from guests.qemu.launcher import Launcher
-from guests.qemu.monitor import QemuRefused
-from guests.qemu.places import Places
-from guests.qemu.programs import run_program
-from guests.qemu.volumes import Volumes
+import click
 
-_DEFAULTS = {"memory": "2048", "cpu": "x86-64-v2-AES"}
-_DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
+from clusterd.cli import options
+from clusterd.cli.declare import argument, command
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import LOCAL_FILE, MEMBER, Value, number
+from clusterd.config.datacenter import LEAST_ID, MAX_ID
+from guests.admin.create import NewGuest, create_guest, destroy_guest, reserve_number
+from guests.admin.session import Session
+from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
+
+_UNITS = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 
-class _Source(NamedTuple):
-    """An image to import. pinned: leads to content that nobody else can change. size: the bytes that a guest sees."""
-
-    path: str
-    pinned: Path
-    format: str
-    size: int
+def _parse_disk(text: str) -> tuple[str, int]:
+    """Convert `STORAGE:SIZE` to the storage and bytes. The size is in GiB, unless it ends with M or T."""
+    storage, _, size = text.partition(":")
+    digits, unit = (size[:-1], _UNITS[size[-1]]) if size[-1:] in _UNITS else (size, _UNITS["G"])
+    if not (storage and digits.isascii() and digits.isdigit() and 0 < int(digits) * unit <= 1 << 50):
+        raise ValueError("expected STORAGE:SIZE, such as local:32 for 32 GiB")
+    return storage, int(digits) * unit
 
 
 @command
-async def create(session: Session) -> int:
-    context = session.context
-    node = await tree.require_node(session.cluster, context["on"])
-    if context["demo"] and context["import"]:
-        raise UsageError("--demo and --import cannot be combined")
-    with ExitStack() as opened:
-        path = context["import"]
-        if context["demo"]:
-            path = f"{opened.enter_context(tempfile.TemporaryDirectory())}/counter.raw"
-            Path(path).write_bytes(counter.counter_disk())
-        if path and not node["local"]:
-            raise UsageError("an image can only be imported on the guest's node", f"run this command on {node['name']}")
-        source = _examine(_find_places(context), path, opened) if path else None
-        order = _order(context, source)
-        vmid = int((await session.ask(node["name"], "create", vmid=context["ID"], order=order))["id"])
-        if source is not None:
-            await _import(session, source, vmid, node["name"], *order["disks"][0])
-    file = guest_path(node["name"], vmid)
-    answer = {"id": vmid, "node": node["name"], "path": file}
-    return session.finish(
-        answer, f"created guest {vmid} on {node['name']}: {file}", f"To start it, run: {session.hint(f'start {vmid}')}"
-    )
+@argument("vmid", "its number; default: the next free one", number(LEAST_ID, MAX_ID), metavar="ID", required=False)
+@click.option("--name", metavar="NAME", help="a name like that of a host")
+@click.option("--memory", metavar="MIB", type=number(16, 1 << 24), help="memory in MiB; default: 2048")
+@click.option("--cores", metavar="N", type=number(1, 1024), help="number of processors; default: 1")
+@click.option(
+    "--disk",
+    "disks",
+    metavar="STORAGE:SIZE",
+    type=Value(_parse_disk),
+    multiple=True,
+    help="add a disk, such as local:32 for 32 GiB",
+)
+@click.option("--import", "image", metavar="FILE", type=LOCAL_FILE, help="fill the first disk from this image")
+@click.option("--cdrom", metavar="VOLUME", help="insert a CD, such as local:iso/debian.iso")
+@click.option(
+    "--net", "bridges", metavar="BRIDGE", multiple=True, help="add a network card, such as vmbr0 or vmbr0,tag=10"
+)
+@click.option("--onboot", is_flag=True, help="start it whenever its node boots")
+@click.option("--emulate", is_flag=True, help="emulate the processor, on hosts without KVM")
+@click.option("--demo", is_flag=True, help="a tiny guest that counts, for trying things out")
+@click.option("--on", metavar="NODE", type=MEMBER, help="create it on this node; default: the local one")
+@with_session
+async def create(ui: Terminal, session: Session, vmid: int | None, on: str | None, **settings: Any) -> None:
+    """Create a guest and its disks.
 
-
-def _order(context: CommandContext, source: _Source | None) -> dict[str, Any]:
-    """Return the fields of the service's Order."""
-    given = {name: str(context[name]) for name in ("name", "memory", "cores") if context[name]}
-    given |= {key: value for key, value, flag in (("onboot", "1", "onboot"), ("kvm", "0", "emulate")) if context[flag]}
-    disks = list(context["disk"] or ())
-    if source is not None:
-        needed = -(-source.size >> 20) << 20
-        disks = disks or [("local", needed)]
-        if disks[0][1] < needed:
-            raise UsageError(f"the image needs a disk of {format_size(needed)}", "increase the size in --disk")
-    return {
-        "keys": (_DEMO if context["demo"] else _DEFAULTS) | given,
-        "disks": disks,
-        "cdrom": context["cdrom"] or "",
-        "cards": [f"bridge={card}" for card in context["net"] or ()],
-    }
-
-
-def _examine(places: Places, path: str, opened: ExitStack) -> _Source:
-    """Describe an image. One that refers to other files is refused: they could be any files of this host."""
-    pinned = name_of(descriptor := os.open(path, os.O_PATH | os.O_CLOEXEC))
-    opened.callback(os.close, descriptor)
-    if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a reference after the check
-        original, pinned = pinned, _create_draft(opened)
-        run_program("cp", "--sparse=always", original, pinned)
-    try:
-        image_format = call_within(PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
-        size = measure_image(*_prepare_qemu(places, opened), ImageFile(pinned, image_format))
-    except NeedsOtherFile:
-        hint = "if you trust it, first merge them with `qemu-img convert`"
-        raise UsageError(f"{path} refers to other files", hint) from None
-    except QemuRefused as error:
-        raise Failed(f"cannot import {path}: {error.message}") from None
-    return _Source(path, pinned, image_format, size)
-
-
-def _prepare_qemu(places: Places, opened: ExitStack) -> tuple[Launcher, str]:
-    """Return the launcher and the name for this command's QEMU. Only root can start a unit or use the host's places."""
-    if os.geteuid() != 0 and not places.in_lab:
-        places = Places(Path(opened.enter_context(tempfile.TemporaryDirectory())))
-    return Launcher(places, Volumes(places), lambda: None), f"import-{os.getpid()}"
-
-
-def _create_draft(opened: ExitStack) -> Path:
-    """Create a large temporary file that nobody else can reach."""
-    file = opened.enter_context(tempfile.TemporaryFile(dir=os.environ.get("TMPDIR", "/var/tmp")))  # noqa: SIM115
-    return name_of(file.fileno())
-
-
-def _find_places(context: CommandContext) -> Places:
-    """Return the places of the selected node. It is part of a lab if this user's service runs beside its socket."""
-    folder = Path(context.socket()).absolute().parent
-    is_lab = (folder / "guests/run").is_dir() and folder.stat().st_uid == os.geteuid()
-    return Places(folder if is_lab else None)
-
-
-def _write_image(places: Places, source: _Source, volume: Volume, size: int) -> None:
-    """Fill an empty volume of `size` bytes."""
-    with Volumes(places).pin(volume) as target, ExitStack() as opened:
-        convert = partial(convert_image, *_prepare_qemu(places, opened), ImageFile(source.pinned, source.format))
-        if volume.format == "raw" or is_private(target):
-            convert(ImageFile(target, volume.format))
-            return
-        run_program("qemu-img", "create", "-q", "-f", volume.format, draft := _create_draft(opened), size)
-        convert(ImageFile(draft, volume.format))
-        with draft.open("rb") as reader, target.open("wb") as writer:
-            shutil.copyfileobj(reader, writer)
-            writer.flush()
-            os.fsync(writer.fileno())
-
-
-async def _import(session: Session, source: _Source, vmid: int, node: str, storage_name: str, size: int) -> None:
-    """Write an image with this user's own permissions, so that nobody can make the service read a file."""
-    try:
-        storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, node)
-        volume = storages.new_volume(storage_name, vmid, 0)
-        try:
-            _write_image(_find_places(session.context), source, volume, size)
-        except PermissionError as error:
-            raise Denied(f"cannot write to {volume}: {error.strerror}", "run the command as root") from None
-    except (ClientError, OSError, KeyboardInterrupt):
-        with suppress(ClientError):
-            guest = await session.guest(vmid)
-            await session.ask(guest.node, "destroy", quiet=True, vmid=vmid, revision=guest.revision)
-        raise
-    if not session.context["demo"]:
-        session.steps(f"imported {source.path}: {format_size(source.size)}")
+    To change a guest later, edit its file and restart it.
+    """
+    result = await create_guest(session, vmid, on, NewGuest(**settings))
+    print_result(ui, result, f"To start it, run: {start_command(ui, result['id'])}")
 
 
 @command
-async def destroy(session: Session) -> int:
-    guest = await session.guest()
-    await session.exchange()
+@guest_id
+@options.yes
+@with_session
+async def destroy(ui: Terminal, session: Session, vmid: int, yes: bool) -> None:
+    """Remove a stopped guest and its disks."""
+    guest = await session.read_guest(vmid)
+    await session.join_group()  # a user without permission should not be asked
     name = f" ({guest.keys['name'][:128]!r})" if "name" in guest.keys else ""
-    await session.confirm(f"Destroy guest {guest.vmid}{name} and all its disks? (yes/no)", session.context["yes"])
-    done = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
-    for node in done["copies"]:
-        try:
-            await session.ask(node, "remove-copy", vmid=guest.vmid)
-        except ClientError as error:
-            session.steps.warn(f"the copy on {node} remains: {error.message}")
-    return session.finish({"id": guest.vmid, "node": guest.node}, f"destroyed guest {guest.vmid}")
+    await ask_user(session, f"Destroy guest {vmid}{name} and all its disks?", yes)
+    print_result(ui, await destroy_guest(session, guest))
 
 
 @command
-async def next_id(session: Session) -> int:
-    reserve = not session.context["dry-run"]
-    if reserve:
-        await require_own_management(session.cluster)
-    vmid = await numbers.next_number(session.cluster, reserve=reserve)
-    session.context.print_answer({"id": vmid, "reserved_s": numbers.RESERVATION if reserve else 0}, lambda: str(vmid))
-    return 0
+@click.option("--dry-run", is_flag=True, help="print it without reserving it")
+@with_session
+async def next_id(ui: Terminal, session: Session, dry_run: bool) -> None:
+    """Reserve and print the next free number.
+
+    Nobody else is given the number within an hour. The range is the option
+    next-id in datacenter.cfg.
+    """
+    result = await reserve_number(session.cluster, dry_run=dry_run)
+    ui.print_answer(result, lambda: str(result["id"]))

@@ -14,7 +14,7 @@ from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox
 from clusterd.paths import STORAGES
 from clusterd.text import join_first, label_list
-from guests.cli.storage import find_links
+from guests.admin.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine
 from guests.config.storage import Storages, Volume

@@ -8,14 +8,15 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, NoReturn
 
-from clusterd.cli.context import CommandContext
 from clusterd.cli.main import call
 from clusterd.cli.output import printable, write
 from clusterd.cli.process import run_and_exit
 from clusterd.cli.pvecm import usage
 from clusterd.cli.pvecm.__main__ import main
 from clusterd.cli.pvecm.syntax import Command, Failure, Parameter, integer
-from guests.cli.session import Session, command
+from clusterd.cli.terminal import Terminal
+from guests.admin.session import Session
+from guests.cli.runner import with_session
 from guests.cluster import tree
 from guests.cluster.overview import read_overview
 
@@ -137,28 +138,24 @@ def show_help(command: str | None, verbose: bool | None) -> int:
 
 
 def list_guests() -> int:
-    return _print_list(_context(None))
+    return _print_list(Terminal())
 
 
 def show_status(vmid: int) -> int:
-    return _print_status(_context(vmid))
+    return _print_status(Terminal(), vmid=vmid)
 
 
 def show_config(vmid: int) -> int:
-    return _print_config(_context(vmid))
-
-
-def _context(vmid: int | None) -> CommandContext:
-    return CommandContext({"ID": vmid}, dict.fromkeys(("socket", "node", "lab", "json")))
+    return _print_config(Terminal(), vmid=vmid)
 
 
 def _state(state: str | None, since: int | None) -> str:
-    """Return one of Proxmox VE's words. For it, a guest is running while it has a process."""
+    """Translate a state to Proxmox VE's terms, in which every guest with a process is running."""
     return "unknown" if state is None else "running" if since else "stopped"
 
 
-@command
-async def _print_list(session: Session) -> int:
+@with_session
+async def _print_list(ui: Terminal, session: Session) -> None:
     await session.catch_up()
     me = (await tree.require_node(session.cluster))["name"]
     rows = [row for row in (await read_overview(session.cluster)).guests if row["node"] == me]
@@ -167,22 +164,20 @@ async def _print_list(session: Session) -> int:
     for row in rows:
         state = _state(row["state"], row["since"])
         write(f"{row['id']:>10} {printable(row['name']):<20} {state:<10} {row['memory_mib']}\n")
-    return 0
 
 
-@command
-async def _print_status(session: Session) -> int:
-    guest = await session.guest()
+@with_session
+async def _print_status(ui: Terminal, session: Session, vmid: int) -> None:
+    guest = await session.read_guest(vmid)
     for row in (await read_overview(session.cluster)).guests:
         if row["id"] == guest.vmid:
             write(f"status: {_state(row['state'], row['since'])}\n")
-    return 0
 
 
-@command
-async def _print_config(session: Session) -> int:
-    write("".join(printable(f"{key}: {value}") + "\n" for key, value in sorted((await session.guest()).keys.items())))
-    return 0
+@with_session
+async def _print_config(ui: Terminal, session: Session, vmid: int) -> None:
+    guest = await session.read_guest(vmid)
+    write("".join(printable(f"{key}: {value}") + "\n" for key, value in sorted(guest.keys.items())))
 
 
 if __name__ == "__main__":

@@ -5,10 +5,16 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+import click
+
+from clusterd.cli.declare import command
 from clusterd.cli.output import printable
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import number
 from clusterd.client import NotFound
 from clusterd.text import format_age, format_size
-from guests.cli.session import Session, command
+from guests.admin.session import Session
+from guests.cli.runner import guest_id, with_session
 from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, read_overview
 
 if TYPE_CHECKING:
@@ -17,17 +23,21 @@ if TYPE_CHECKING:
 
 
 @command
-async def list_guests(session: Session) -> int:
+@with_session
+async def list_guests(ui: Terminal, session: Session) -> None:
+    """List the guests of all nodes."""
     await session.catch_up()
     rows = (await read_overview(session.cluster)).guests
     empty = "There are no guests. To create one, run: clusterctl guest create"
-    session.context.print_answer({"guests": rows}, lambda: _table(rows) if rows else empty)
-    return 0
+    ui.print_answer({"guests": rows}, lambda: _table(rows) if rows else empty)
 
 
 @command
-async def status(session: Session) -> int:
-    guest = await session.guest()
+@guest_id
+@with_session
+async def status(ui: Terminal, session: Session, vmid: int) -> None:
+    """Show one guest."""
+    guest = await session.read_guest(vmid)
     row = next((one for one in (await read_overview(session.cluster)).guests if one["id"] == guest.vmid), None)
     if row is None:
         raise NotFound(f"guest {guest.vmid} has just been removed")
@@ -48,16 +58,21 @@ async def status(session: Session) -> int:
             ("File", guest.path),
         )
 
-    session.context.print_answer({**row, "path": guest.path, "config": guest.keys}, human)
-    return 0
+    ui.print_answer({**row, "path": guest.path, "config": guest.keys}, human)
 
 
 @command
-async def log(session: Session) -> int:
-    guest, found = await session.ask_owner("log", lines=session.context["lines"])
+@guest_id
+@click.option(
+    "-n", "--lines", metavar="N", type=number(1, 10_000), default=50, help="show the last N lines; default: 50"
+)
+@with_session
+async def log(ui: Terminal, session: Session, vmid: int, lines: int) -> None:
+    """Show its events and QEMU's messages."""
+    guest = await session.read_guest(vmid)
+    found = await session.ask_owner(guest, "log", lines=lines)
     text = "\n".join(map(printable, found["lines"])) or f"Guest {guest.vmid} has no log on {guest.node}."
-    session.context.print_answer({"id": guest.vmid, "node": guest.node, "lines": found["lines"]}, lambda: text)
-    return 0
+    ui.print_answer({"id": guest.vmid, "node": guest.node, "lines": found["lines"]}, lambda: text)
 
 
 def _table(rows: list[GuestRow]) -> RenderableType:
@@ -87,6 +102,5 @@ def _state(row: GuestRow) -> Text:
 
 
 def _describe_copy(copy: CopyRow) -> str:
-
     age = f"{format_age(time.time() - copy['time'])} old" if copy["time"] else "age unknown"
     return f"on {copy['node']}, {age}" + (f", every {format_age(copy['every_s'])}" if copy["every_s"] else "")

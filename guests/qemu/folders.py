@@ -13,14 +13,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from clusterd.client import ConfigRefused
+from clusterd.host.pinning import name_of, pin
+from guests.qemu.places import sync_path
 
 _PIN = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 _LOCAL_SYSTEMS = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "xfs", "zfs")
-
-
-def name_of(descriptor: int) -> Path:
-    """Return a path under which this process and its children reach an open file, wherever it is moved."""
-    return Path(f"/proc/{os.getpid()}/fd/{descriptor}")
 
 
 @contextmanager
@@ -36,7 +33,7 @@ def pin_folder(path: Path, *, create: bool = False) -> Iterator[Path]:
             if create and not os.path.lexists(name_of(descriptor) / part):
                 with suppress(FileExistsError):
                     (name_of(descriptor) / part).mkdir()
-                _sync_folder(descriptor)
+                sync_path(name_of(descriptor))
             try:
                 inner = os.open(name_of(descriptor) / part, _PIN | os.O_DIRECTORY)
             except NotADirectoryError:
@@ -53,35 +50,20 @@ def pin_folder(path: Path, *, create: bool = False) -> Iterator[Path]:
         os.close(descriptor)
 
 
-def _sync_folder(pinned: int) -> None:
-    descriptor = os.open(name_of(pinned), os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 @contextmanager
 def pin_file(path: Path, *, device: bool = False) -> Iterator[Path]:
     """Yield the `name_of` a regular file in a pinned folder, or of a block device in /dev. Raises OSError.
 
     A device node or a hard link in a storage could be any disk or file of the host.
     """
-    descriptor = os.open(path, _PIN & ~os.O_NOFOLLOW if device else _PIN)
-    try:
-        found = os.fstat(descriptor)
+    with pin(path, follow=device) as pinned:
+        found = pinned.stat()
         if not (stat.S_ISBLK if device else stat.S_ISREG)(found.st_mode):
             text = "not a block device" if device else "not a regular file; symbolic links and devices are refused"
             raise OSError(errno.EPERM, text, str(path))
         if not device and found.st_nlink > 1 and not _is_own(path.parent.stat()):
             raise OSError(errno.EPERM, "a hard link in a directory that another user can change", str(path))
-        yield name_of(descriptor)
-    except OSError as error:
-        if str(error.filename) == str(name_of(descriptor)):
-            error.filename = str(path)
-        raise
-    finally:
-        os.close(descriptor)
+        yield pinned
 
 
 def is_private(pinned: Path) -> bool:

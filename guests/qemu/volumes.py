@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from clusterd.client import ConfigRefused, Conflict, Failed
+from clusterd.host.pinning import name_of
 from guests.config.storage import Storage, Volume
 from guests.qemu import allowed
-from guests.qemu.folders import name_of, pin_file, pin_folder
+from guests.qemu.folders import pin_file, pin_folder
 from guests.qemu.places import Places, sync_path
 from guests.qemu.programs import run_program
 

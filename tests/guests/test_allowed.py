@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.cli.context import CommandContext
-from clusterd.client import ConfigRefused, UsageError
-from guests.cli import create, storage
+from clusterd.cli.main import call
+from clusterd.client import ConfigRefused, Denied, UsageError
+from guests.admin import image_import, storage
 from guests.config.storage import Storages
 from guests.qemu import allowed, folders, images, places
 from guests.qemu.volumes import Volumes
@@ -31,11 +31,6 @@ def adopt(text: str, only_first: bool = False) -> tuple[list[str], list[str]]:
     reports, warnings = [], []
     storage.allow_configured(lambda: (text, "n1"), reports.append, warnings.append, only_first)
     return reports, warnings
-
-
-def context(place: str, socket: str | None = None) -> CommandContext:
-    options = {"json": False, "socket": socket, "node": None, "lab": None}
-    return CommandContext({"PLACE": place, "dry-run": False}, options)
 
 
 def test_a_host_without_the_file_allows_only_the_default_storage(file: Path) -> None:
@@ -79,14 +74,13 @@ def test_a_directory_of_the_system_is_not_allowed(file: Path, path: str) -> None
 
 def test_a_place_is_allowed_and_withdrawn(file: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
     monkeypatch.setattr(storage, "_require_root", lambda: None)
-    storage.allow(context("/srv//guests/"))
-    storage.allow(context("lvm:pve"))
-    storage.allow(context("lvm:pve"))
+    monkeypatch.delenv("CLUSTERD_SOCKET", raising=False)
+    for line in ("allow /srv//guests/", "allow lvm:pve", "allow lvm:pve", "withdraw /var/lib/vz"):
+        call(["storage", *line.split()])
     assert "already allowed" in capsys.readouterr().out
-    storage.withdraw(context("/var/lib/vz"))
-    for refused in (context("/etc"), context("nas"), context("/srv/a", socket="/lab/n1/clusterd.sock")):
+    for line in ("/etc", "nas", "/srv/a --socket /lab/n1/clusterd.sock"):
         with pytest.raises(UsageError):
-            storage.allow(refused)
+            call(["storage", "allow", *line.split()])
     assert allowed.read_allowed(file) == ["/srv/guests", "lvm:pve"]
 
 
@@ -95,7 +89,16 @@ def test_an_import_writes_only_to_an_allowed_storage(tmp_path: Path) -> None:
     disk.touch()
     volume = Storages(f"dir: s\n\tpath {tmp_path}\n", "n1").volume("s:100/a.raw")
     with pytest.raises(ConfigRefused, match="has not allowed"):
-        create._write_image(places.Places(), create._Source("", Path(), "raw", 1), volume, 1)
+        image_import.write_image(places.Places(), image_import.Source("", Path(), "raw", 1), volume, 1)
+
+
+def test_an_import_into_a_symbolic_link_does_not_suggest_root(tmp_path: Path) -> None:
+    lab, volume = places.Places(tmp_path), Storages("", "n1").volume("local:100/a.raw")
+    (disk := Volumes(lab).path(volume)).parent.mkdir(parents=True)
+    disk.symlink_to("/etc/passwd")
+    with pytest.raises(Denied, match="symbolic links") as refusal:
+        image_import.write_image(lab, image_import.Source("", Path(), "raw", 1), volume, 1)
+    assert "who else can write" in refusal.value.hint
 
 
 @pytest.mark.full
@@ -114,6 +117,6 @@ def test_an_import_on_a_file_server_gives_qemu_only_private_files(tmp_path: Path
     monkeypatch.setattr(folders, "_LOCAL_SYSTEMS", ())
     with ExitStack() as opened:
         lab = places.Places(tmp_path)
-        create._write_image(lab, create._examine(lab, str(source), opened), volume, 1 << 20)
+        image_import.write_image(lab, image_import.examine_image(lab, str(source), opened), volume, 1 << 20)
     subprocess.run(["qemu-io", "-c", "read -q -P 7 0 512", volumes.path(volume)], check=True)
     assert seen and not seen & {source, volumes.path(volume)}

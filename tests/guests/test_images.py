@@ -14,7 +14,7 @@ import pytest
 
 from clusterd.client import Failed, UsageError
 from clusterd.host.children import NOBODY
-from guests.cli import create
+from guests.admin import image_import
 from guests.qemu import images
 from guests.qemu.images import ImageFile, NeedsOtherFile
 from guests.qemu.launcher import Launcher
@@ -87,7 +87,7 @@ def test_an_image_replaces_the_start_of_a_larger_one(launcher: Launcher, form: s
 def test_a_backing_file_is_refused_without_being_opened(launcher: Launcher, tmp_path: Path, form: str) -> None:
     run(f"qemu-img convert -O {form} raw base && qemu-img create -q -f {form} -F {form} -b $PWD/base image && rm base")
     with pytest.raises(UsageError, match="refers to other files"), ExitStack() as opened:
-        create._examine(Places(tmp_path), "image", opened)
+        image_import.examine_image(Places(tmp_path), "image", opened)
 
 
 @pytest.mark.full
@@ -126,7 +126,7 @@ def test_the_reader_of_an_image_has_no_rights(launcher: Launcher, tmp_path: Path
     monkeypatch.setattr(images, "_add_source", look)
     Path("raw").chmod(0o600)
     with ExitStack() as opened:
-        assert create._examine(Places(tmp_path), "raw", opened).size == len(CONTENT)
+        assert image_import.examine_image(Places(tmp_path), "raw", opened).size == len(CONTENT)
     assert [seen[key] for key in ("Uid:", "CapPrm:", "NoNewPrivs:", "Seccomp:")] == [str(NOBODY), "0" * 16, "1", "2"]
     assert seen["network"] != Path("/proc/self/ns/net").readlink()
 

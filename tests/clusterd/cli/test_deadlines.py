@@ -158,7 +158,15 @@ def test_a_subscription_that_is_not_confirmed_or_not_served_ends(
 def test_no_command_runs_a_program_or_resolves_a_name_without_a_deadline() -> None:
     """Such calls belong in clusterd/host/deadlines.py, or need a timeout."""
     unlimited = {"subprocess.run", "subprocess.call", "subprocess.check_output", "socket.getaddrinfo", "socket.getfqdn"}
-    folders = ("clusterd/cli", "clusterd/admin", "clusterd/cli/pvecm", "clusterd/lab", "clusterd/qnetd", "guests/cli")
+    folders = (
+        "clusterd/cli",
+        "clusterd/admin",
+        "clusterd/cli/pvecm",
+        "clusterd/lab",
+        "clusterd/qnetd",
+        "guests/cli",
+        "guests/admin",
+    )
     texts = {path: path.read_text() for folder in folders for path in (ROOT / folder).rglob("*.py")}
     found = [
         f"{path}:{call.lineno}"

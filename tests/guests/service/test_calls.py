@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from clusterd.client import OutcomeUnknown
-from guests.cli import session
+from guests.admin import session
 from guests.cluster import tree
 from guests.cluster.calls import ContactLost
 from guests.service import operations

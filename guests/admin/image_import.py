@@ -1,0 +1,104 @@
+"""Copies a disk image into a volume.
+
+This runs in the caller's process and with the caller's permissions. If the service did it, any user could make it read
+any file of the host.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import stat
+import tempfile
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from clusterd.client import Denied, Failed, UsageError
+from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
+from clusterd.host.pinning import name_of, pin
+from guests.config.storage import Volume
+from guests.qemu.folders import is_private
+from guests.qemu.images import ImageFile, NeedsOtherFile, convert_image, detect_format, measure_image
+from guests.qemu.launcher import Launcher
+from guests.qemu.monitor import QemuRefused
+from guests.qemu.places import Places
+from guests.qemu.programs import run_program
+from guests.qemu.volumes import Volumes
+
+
+class Source(NamedTuple):
+    """An image to import.
+
+    pinned: a path to its content that no other user can change.
+    size:   the size of the disk that it contains, in bytes.
+    """
+
+    path: str
+    pinned: Path
+    format: str
+    size: int
+
+
+def find_places(socket: str) -> Places:
+    """Return the directories of the node with this socket. A lab's node has them beside its socket."""
+    folder = Path(socket).absolute().parent
+    is_lab = (folder / "guests/run").is_dir() and folder.stat().st_uid == os.geteuid()
+    return Places(folder if is_lab else None)
+
+
+def examine_image(places: Places, path: str, opened: ExitStack) -> Source:
+    """Detect an image's format and size. Refuse an image with backing files, which could be any files of this host.
+
+    opened: keeps the image pinned.
+    """
+    pinned = opened.enter_context(pin(path, follow=True))
+    if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a backing file after the check
+        original, pinned = pinned, _create_draft(opened)
+        run_program("cp", "--sparse=always", original, pinned)
+    try:
+        image_format = call_within(PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
+        size = measure_image(*_prepare_qemu(places, opened), ImageFile(pinned, image_format))
+    except NeedsOtherFile:
+        hint = "if you trust it, first merge them with `qemu-img convert`"
+        raise UsageError(f"{path} refers to other files", hint) from None
+    except QemuRefused as error:
+        raise Failed(f"cannot import {path}: {error.message}") from None
+    return Source(path, pinned, image_format, size)
+
+
+def write_image(places: Places, source: Source, volume: Volume, size: int) -> None:
+    """Fill an empty volume of `size` bytes. Raises ClientError and OSError."""
+    try:
+        with Volumes(places).pin(volume) as target, ExitStack() as opened:
+            convert = partial(convert_image, *_prepare_qemu(places, opened), ImageFile(source.pinned, source.format))
+            if volume.format == "raw" or is_private(target):
+                convert(ImageFile(target, volume.format))
+                return
+            run_program("qemu-img", "create", "-q", "-f", volume.format, draft := _create_draft(opened), size)
+            convert(ImageFile(draft, volume.format))
+            with draft.open("rb") as reader, target.open("wb") as writer:
+                shutil.copyfileobj(reader, writer)
+                writer.flush()
+                os.fsync(writer.fileno())
+    except PermissionError as error:
+        if error.errno == errno.EPERM:  # `pin` has found a link or a device
+            hint = "the new volume has been replaced: check who else can write to this storage"
+        else:
+            hint = "run the command as root" if os.geteuid() else "check the permissions of this storage"
+        raise Denied(f"cannot write to {volume}: {error.strerror}", hint) from None
+
+
+def _prepare_qemu(places: Places, opened: ExitStack) -> tuple[Launcher, str]:
+    """Return the launcher and the name for a helper QEMU. Users other than root run it in a temporary directory."""
+    if os.geteuid() != 0 and not places.in_lab:
+        places = Places(Path(opened.enter_context(tempfile.TemporaryDirectory())))
+    return Launcher(places, Volumes(places), lambda: None), f"import-{os.getpid()}"
+
+
+def _create_draft(opened: ExitStack) -> Path:
+    """Create a temporary file that no other user can reach, in a directory with room for large files."""
+    file = opened.enter_context(tempfile.TemporaryFile(dir=os.environ.get("TMPDIR", "/var/tmp")))  # noqa: SIM115
+    return name_of(file.fileno())

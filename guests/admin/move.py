@@ -1,0 +1,178 @@
+"""Moves guests to other nodes: by migration, or by taking them from a node that is off."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+from clusterd.admin.report import Report
+from clusterd.client import ClientError, Failed, UsageError
+from clusterd.paths import DATACENTER
+from clusterd.text import format_age
+from guests.admin.session import Result, Session
+from guests.cluster import tree
+from guests.cluster.orphans import read_takers
+from guests.cluster.overview import GuestRow, read_overview, read_reports
+from guests.cluster.tree import Guest
+from guests.config.options import read_workers
+
+
+class Transfer(NamedTuple):
+    """How a migration copies a guest. See MigrationOptions in guests/service/departure.py."""
+
+    max_pause: float
+    network: str | None = None
+    secure: bool | None = None
+    limit: int | None = None
+
+
+class Takeover(NamedTuple):
+    """What the user must know before a guest is taken from a node that is off.
+
+    fenced:    the guest is protected, and its old node has had the time to kill it.
+    copy_time: Unix time of the copy that replaces its local disks; None if it has only shared disks.
+    protected: the guest starts automatically on its new node.
+    """
+
+    fenced: bool
+    copy_time: float | None
+    protected: bool
+
+
+async def migrate(session: Session, vmid: int, node: str, transfer: Transfer, *, online: bool, dry_run: bool) -> Result:
+    """Move a guest and its local disks to `node`. online: move it even if it is running."""
+    guest = await session.read_guest(vmid)
+    if guest.node == node:
+        return await _report_no_change(session, guest)
+    options = {**transfer._asdict(), "online": online, "dry_run": dry_run}
+    moved = await session.ask_owner(guest, "migrate", node=node, wishes=options)
+    if moved["online"] and moved["type"] == "insecure":
+        session.report.warn("insecure: anyone on that network can read the guest's memory")
+    session.report(_describe_move(vmid, moved, dry_run))
+    return {"id": vmid, **moved, "dry_run": dry_run, "changed": not dry_run}
+
+
+async def _report_no_change(session: Session, guest: Guest) -> Result:
+    """Report that a guest is already on the wanted node. Raises NoQuorum, because only a quorate node can know that."""
+    await tree.catch_up(session.cluster)
+    session.report(f"guest {guest.vmid} is already on {guest.node}; nothing was changed")
+    return {"id": guest.vmid, "node": guest.node, "changed": False}
+
+
+def _describe_move(vmid: int, moved: Result, dry_run: bool) -> str:
+    if dry_run:
+        parts = [*moved["disks"], *(["its memory"] if moved["online"] else [])]
+        copied = f", copying {' and '.join(parts)} to {moved['address']}" if parts else ""
+        return f"guest {vmid} can move from {moved['from']} to {moved['node']}{copied}"
+    if moved["pause_s"] is None:
+        return f"guest {vmid} is on {moved['node']} now"
+    return f"guest {vmid} runs on {moved['node']} now; it was paused for {moved['pause_s'] * 1000:.0f} ms"
+
+
+async def drain(session: Session, node: str, target: str | None, transfer: Transfer, *, dry_run: bool) -> Result:
+    """Move all guests away from `node`, the largest first. The result has an `error` for each guest that stays.
+
+    target: the node that receives all guests, or None to choose the best node for each.
+    """
+    cluster = session.cluster
+    source = (await tree.require_node(cluster, node))["name"]
+    await session.join_group()
+    await tree.catch_up(cluster)
+    overview = await read_overview(cluster)
+    rows = sorted((row for row in overview.guests if row["node"] == source), key=lambda row: -(row["memory_mib"] or 0))
+    free = {name: report.memory for name, report in overview.reports.items() if name != source}
+    if target:
+        free = {(await tree.require_node(cluster, target))["name"]: 0}
+    workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, DATACENTER)).text))
+
+    async def move(row: GuestRow) -> Result:
+        async with workers:
+            try:
+                moved = await _move_away(session, row, free, {**transfer._asdict(), "online": True, "dry_run": dry_run})
+            except ClientError as error:
+                session.report.warn(f"guest {row['id']}: {error.message}")
+                return {"id": row["id"], "node": None, "error": error.as_dict()}
+        session.report(_describe_move(row["id"], moved, dry_run))
+        return {"id": row["id"], "node": moved["node"], "error": None}
+
+    results = sorted(await asyncio.gather(*map(move, rows)), key=lambda result: result["id"])
+    if not any(result["error"] for result in results):
+        session.report(f"{source} {'can be drained' if dry_run and rows else 'has no guests'}")
+    return {"node": source, "dry_run": dry_run, "guests": results}
+
+
+async def _move_away(session: Session, row: GuestRow, free: dict[str, int], options: dict[str, Any]) -> Result:
+    """Move a guest to the best node that can run it. free: each node's free MiB; the guest's memory is subtracted."""
+    holders = {copy["node"] for copy in row["copies"]}
+    refusal: ClientError = Failed("clusterd-guests is not running on any other node")
+    needed = 0 if row["state"] == "stopped" else row["memory_mib"] or 0
+    for node in sorted(free, key=lambda name: (name not in holders or free[name] < needed, -free[name], name)):
+        session.check_aborted()
+        free[node] -= needed
+        arguments: dict[str, Any] = {"vmid": row["id"], "node": node, "quiet": True}
+        try:
+            checked = await session.ask(row["node"], "migrate", **arguments, wishes={**options, "dry_run": True})
+        except ClientError as error:
+            free[node] += needed
+            refusal = error
+            continue
+        session.check_aborted()
+        return checked if options["dry_run"] else await session.ask(row["node"], "migrate", **arguments, wishes=options)
+    raise refusal
+
+
+async def take(
+    session: Session,
+    vmid: int,
+    source: str,
+    target: str | None,
+    confirm: Callable[[Takeover], Awaitable[None]],
+    *,
+    dry_run: bool,
+) -> Result:
+    """Give a guest of the offline node `source` to another node.
+
+    target:  the new owner, or None for the node with the newest copy.
+    confirm: called after the checks; raises ClientError unless the user accepts the risks.
+    """
+    guest = await session.read_guest(vmid)
+    if guest.node != source and target in (None, guest.node):
+        await tree.require_node(session.cluster, source)
+        return await _report_no_change(session, guest)
+    target = target or await _choose_taker(session, guest)
+    if source == target:
+        raise UsageError(f"{source} cannot take a guest from itself", "run this command on another node")
+    found = await session.ask(target, "take", vmid=vmid, node=source, confirmed=None)
+    _report_findings(session.report, source, target, found)
+    if not dry_run:
+        await confirm(Takeover(found["fenced"], found["copy_time"], found["protected"]))
+        await session.ask(target, "take", vmid=vmid, node=source, confirmed=found["confirm"])
+    session.report(f"{target} can take guest {vmid}" if dry_run else f"guest {vmid} belongs to {target} now")
+    result = {"id": vmid, "from": source, "node": target, "copy_time": found["copy_time"]}
+    return {**result, "changed": not dry_run, "dry_run": dry_run}
+
+
+async def _choose_taker(session: Session, guest: Guest) -> str:
+    """Choose among the nodes that can run a guest: prefer the one with the newest copy, and then this node."""
+    me, reports = (await tree.require_node(session.cluster))["name"], await read_reports(session.cluster)
+    able = await read_takers(session.cluster, guest) or list(reports)
+    copies = {name: reports[name].copies.get(guest.vmid, 0) for name in able if name in reports}
+    return max(copies, key=lambda name: (copies[name], name == me), default=me)
+
+
+def _report_findings(report: Report, source: str, target: str, found: Result) -> None:
+    report(f"the cluster is quorate, and {source} is not a member")
+    report(f"{target} has the guest's hardware, bridges and storages")
+    if then := found["copy_time"]:
+        made, age = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(then)), format_age(time.time() - then)
+        report.warn(f"its copy of the local disks is from {made}, {age} old: later changes are lost")
+    if found["fenced"]:
+        report(f"the guest is protected, so {source} has killed it by now")
+        return
+    report.warn(f"if {source} is only cut off, the guest still runs there")
+    if found["unlocked"]:
+        report.warn(f"{', '.join(found['unlocked'])}: block devices have no lock, so two may run and destroy the data")
+    if found["locked"]:
+        report.warn(f"{', '.join(found['locked'])}: QEMU's lock then refuses a start, if the file system shares locks")

@@ -1,0 +1,75 @@
+"""Starts and stops guests, and releases the guests of a restored cluster (clusterd/config/held_guests.py)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, Literal
+
+from clusterd.client import ClientError, Failed
+from clusterd.text import join_first
+from guests.admin.session import Result, Session
+from guests.cluster import boot_order, tree
+
+_OUTCOMES = {
+    "start": ("running", "is running"),
+    "shutdown": ("stopped", "is off"),
+    "stop": ("stopped", "is off"),
+    "reset": ("running", "was reset"),
+}
+
+
+async def switch(
+    session: Session, vmid: int, operation: Literal["start", "shutdown", "stop", "reset"], **arguments: Any
+) -> Result:
+    """Change a guest's power state. arguments: those of the operation in guests/service/power.py."""
+    guest, (state, outcome) = await session.read_guest(vmid), _OUTCOMES[operation]
+    changed = (await session.ask_owner(guest, operation, **arguments))["changed"]
+    session.report(f"guest {vmid} {outcome} on {guest.node}{'' if changed else '; nothing was changed'}")
+    return {"id": vmid, "node": guest.node, "state": state, "changed": changed}
+
+
+async def release(session: Session, confirm: Callable[[], Awaitable[None]], start: str, *, dry_run: bool) -> Result:
+    """Release all held guests, and start those that would start after a boot. Raises Failed if any does not start.
+
+    confirm: raises ClientError unless the user confirms that the original cluster is off.
+    start:   the command that starts a single guest, for the hint.
+    """
+    await session.catch_up()
+    cluster, report = session.cluster, session.report
+    held, nodes = await tree.read_held(cluster), {node["name"] for node in (await cluster.nodes())["nodes"]}
+    owners = {vmid: node for vmid, node in (await tree.read_owners(cluster)).items() if vmid in held}
+    if absent := sorted(vmid for vmid, node in owners.items() if node not in nodes):
+        text = f"these guests stay held, because their nodes are not in the cluster: {join_first(absent)}"
+        report.warn(f"{text}; add their nodes or move their files, then run the command again")
+    guests = await tree.read_guests(cluster, {vmid: node for vmid, node in owners.items() if node in nodes})
+    starting = boot_order.choose_guests(guests, await tree.read_protections(cluster))
+    released, started = [guest.vmid for guest in guests], [guest.vmid for guest in starting]
+    outcome = f"released: {join_first(released)}; of these, started: {join_first(started) or 'none'}"
+    if not guests:
+        report("there is no guest to release; nothing was changed")
+    elif dry_run:
+        report(f"would be {outcome}")
+    else:
+        await session.join_group()  # a user without permission should not be asked
+        await confirm()
+        for vmid in sorted({*released} - {*started}):
+            await tree.release(cluster, vmid)
+        if failed := await _start_in_order(session, starting):
+            raise Failed(f"not started: {join_first(failed)}", f"remove the cause, then run `{start}`")
+        report(outcome)
+    return {"released": released, "started": started, "held": absent, "dry_run": dry_run}
+
+
+async def _start_in_order(session: Session, guests: list[tree.Guest]) -> list[int]:
+    """Start the guests with their start-up delays, and return those that failed."""
+    failed = []
+    for guest in guests:
+        session.check_aborted()
+        try:
+            await session.ask(guest.node, "start", vmid=guest.vmid)
+            await asyncio.sleep(boot_order.startup_of(guest).up if guest != guests[-1] else 0)
+        except ClientError as error:
+            session.report.warn(f"guest {guest.vmid} did not start: {error.message}")
+            failed.append(guest.vmid)
+    return failed

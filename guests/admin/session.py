@@ -1,0 +1,120 @@
+"""Connects a workflow to the services of the nodes, and reports their progress."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+from typing import Any, Protocol
+
+from clusterd.admin.audit import describe_user
+from clusterd.admin.report import Report
+from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
+from guests.cluster import tree
+from guests.cluster.calls import Call, Exchange, Message, open_exchange
+from guests.cluster.orphans import read_takers
+from guests.cluster.overview import require_own_management
+from guests.cluster.tree import Guest
+
+PROGRESS_TIMEOUT = 300.0
+"""Seconds to wait for an operation that reports nothing, for example because a storage hangs or quorum is lost."""
+
+Result = dict[str, Any]
+"""The result of a workflow, as `--json` prints it."""
+
+
+class ProgressReport(Report, Protocol):
+    """A Report that also follows the operations that run on the nodes."""
+
+    def on_progress(self, text: str) -> None:
+        """Report how far an operation has come. Each text replaces the previous one."""
+
+    def on_operations(self, count: int) -> None:
+        """Report the number of running operations, whenever one starts or ends."""
+
+
+class Session:
+    """A workflow's connection to the cluster. Call `leave_group` when the workflow has ended."""
+
+    def __init__(self, cluster: AsyncClient, report: ProgressReport) -> None:
+        self.cluster, self.report = cluster, report
+        self.aborted = False
+        self._membership = AsyncExitStack()
+        self._exchange: Exchange | None = None
+        self._calls: set[Call] = set()
+        self._cancelling: asyncio.Future[Any] | None = None
+
+    async def catch_up(self) -> None:
+        """Wait until this node has the changes that were made on other nodes. Without quorum, return at once."""
+        with suppress(NoQuorum):
+            await tree.catch_up(self.cluster)
+
+    async def read_guest(self, vmid: int) -> Guest:
+        """Return a guest, even without quorum. Raises NotFound."""
+        await self.catch_up()
+        return await tree.require_guest(self.cluster, vmid, linearizable=False)
+
+    async def join_group(self) -> Exchange:
+        """Join the services' process group. Raises Denied, and Conflict if Proxmox VE manages the guests."""
+        if self._exchange is None:
+            (await self.cluster.connect()).check_change({})
+            await require_own_management(self.cluster)
+            self._exchange = await self._membership.enter_async_context(open_exchange(self.cluster))
+        return self._exchange
+
+    async def leave_group(self) -> None:
+        """Leave the process group until the next request. Call this before a prompt, or unread messages pile up."""
+        await self._membership.aclose()
+        self._exchange = None
+
+    async def ask(self, name: str, operation: str, /, *, quiet: bool = False, **arguments: Any) -> Result:
+        """Run an operation on the node `name`, and return its result. quiet: report only warnings."""
+        exchange, node = await self.join_group(), await tree.require_node(self.cluster, name)
+        timeout = PROGRESS_TIMEOUT + (arguments.get("timeout") or 0)
+        reporters = {"warning": self.report.warn, "step": self.report, "progress": self.report.on_progress}
+        async with exchange.call(node, operation, describe_user(), **arguments) as call:
+            self._calls.add(call)
+            self.report.on_operations(len(self._calls))
+            try:
+                while (message := await _receive(call, operation, timeout)).kind != "done":
+                    if message.kind in reporters and (message.kind == "warning" or not quiet):
+                        reporters[message.kind](str(message.fields.get("text", "")))
+                return message.fields
+            finally:
+                self._calls.discard(call)
+                self.report.on_operations(len(self._calls))
+
+    async def ask_owner(self, guest: Guest, operation: str, **arguments: Any) -> Result:
+        """Run an operation on a guest's node. If that node is offline, the error suggests how to recover the guest."""
+        node = await tree.require_node(self.cluster, guest.node)
+        try:
+            return await self.ask(guest.node, operation, vmid=guest.vmid, **arguments)
+        except ClientError as error:
+            if node["online"]:
+                raise
+            if not (verdict := await self.cluster.quorum())["quorate"]:
+                raise NoQuorum(f"{error.message}, and this node has no quorum: {verdict['reason']}") from None
+            error.hint = f"bring {guest.node} back: no other node has the disks of guest {guest.vmid}"
+            if takers := await read_takers(self.cluster, guest):
+                command = f"clusterctl guest take {guest.vmid} --from {guest.node} --to {takers[0]}"
+                error.hint = f"if it is off for good, run `{command}`"
+            raise
+
+    def abort(self) -> None:
+        """Ask the nodes to abort the running operations. Each `ask` still waits for its outcome."""
+        self.aborted = True
+        self._cancelling = asyncio.gather(*(call.send("cancel") for call in self._calls))
+
+    def check_aborted(self) -> None:
+        if self.aborted:
+            raise Failed("aborted on request")
+
+
+async def _receive(call: Call, operation: str, timeout: float) -> Message:
+    """Wait for the next message. Raises OutcomeUnknown after `timeout` seconds, but lets the operation continue."""
+    try:
+        async with asyncio.timeout(timeout):
+            return await call.receive()
+    except TimeoutError:
+        call.finished = True
+        text = f"{call.name} has reported no progress of `{operation}` for {timeout:g} s"
+        raise OutcomeUnknown(text, "the operation continues: run `clusterctl guest list` to see its outcome") from None

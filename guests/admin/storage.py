@@ -1,0 +1,111 @@
+"""Maintains the list of the places in which root allows guests' volumes on this host (guests/qemu/allowed.py)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from clusterd.client import Client, ClientError, ConfigRefused, Denied, UsageError
+from clusterd.host.deadlines import call_within
+from clusterd.paths import STORAGES
+from guests.config.storage import Storage, Storages
+from guests.qemu import allowed, places
+
+_TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
+
+
+def list_storages(client: Client, *, is_host: bool) -> list[dict[str, Any]]:
+    """Return this node's storages, followed by the allowed places that no storage uses.
+
+    is_host: False for a lab's node, which allows all storages.
+    """
+    text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
+    listed = allowed.read_allowed(places.ALLOWED) if is_host else None
+    rows: list[dict[str, Any]] = []
+    for storage in Storages(text, client.status()["node"]["name"]).usable():
+        place = _find_place(storage)
+        rows.append({"name": storage.name, "place": place, "allowed": listed is None or place in listed})
+    unused = [place for place in listed or () if all(row["place"] != place for row in rows)]
+    return rows + [{"name": None, "place": place, "allowed": True} for place in unused]
+
+
+def allow(given: str, *, dry_run: bool) -> dict[str, Any]:
+    """Allow volumes in a directory, `lvm:GROUP` or `zfs:DATASET`. Raises UsageError for a system directory."""
+    place, listed = _resolve(given), allowed.read_allowed(places.ALLOWED)
+    if place not in listed and allowed.is_dangerous(place):
+        text = f"{place} is a directory of the system, where volumes could give others control of this host"
+        raise UsageError(text, "choose a directory of its own, such as /srv/guests")
+    return _save(place, listed, listed if place in listed else [*listed, place], "allowed", dry_run)
+
+
+def withdraw(given: str, *, dry_run: bool) -> dict[str, Any]:
+    """Remove a place from the list. Its volumes stay."""
+    place, listed = _resolve(given), allowed.read_allowed(places.ALLOWED)
+    place = given if given in listed else place  # it may have become a link
+    return _save(place, listed, [one for one in listed if one != place], "withdrawn", dry_run)
+
+
+def _require_root() -> None:
+    if os.geteuid() != 0:
+        raise Denied("only root can do this", "run the command with sudo")
+
+
+def _resolve(given: str) -> str:
+    """Return a place in the form in which the list stores it. Raises Denied for users other than root."""
+    _require_root()
+    try:
+        return call_within(_TIMEOUT, partial(allowed.resolve_place, given), "the place did not respond")
+    except ConfigRefused as error:
+        raise UsageError(error.message, "`clusterctl storage list` shows the place of each storage") from None
+
+
+def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> dict[str, Any]:
+    changed = [] if after == before else [f"{place} {'would be' if dry_run else 'is'} {outcome} on this host"]
+    if changed and not dry_run:
+        allowed.write_allowed(places.ALLOWED, after)
+    return {"place": place, "allowed": after, "dry_run": dry_run, "changed": changed}
+
+
+def _find_place(storage: Storage) -> str:
+    """Return a storage's place. If its directory cannot be examined, assume that the path contains no links."""
+    with suppress(ClientError):
+        return call_within(_TIMEOUT, partial(allowed.place_of, storage), "")
+    return os.path.normpath("/" + storage.place.lstrip("/"))
+
+
+def allow_configured(
+    read: Callable[[], tuple[str, str]], report: Callable[[str], None], warn: Callable[[str], None], only_first: bool
+) -> None:
+    """Add the storages of the tree to this host's list. See clusterd/setup/storages.py.
+
+    read: returns the text of storage.cfg and this node's name.
+    """
+    if only_first and os.path.lexists(places.ALLOWED):
+        return
+    listed, sentences = allowed.read_allowed(places.ALLOWED), []
+    for storage in Storages(*read()).usable():
+        place = _find_place(storage)
+        if place not in listed and allowed.is_dangerous(place):
+            warn(f"storage {storage.name} is not allowed for guests: {place} is a directory of the system")
+            continue
+        if place not in listed:
+            listed.append(place)
+            sentences.append(f"allowed {place} for guests on this host (storage {storage.name})")
+        with suppress(ClientError):
+            for link in call_within(_TIMEOUT, partial(find_links, place), "") if storage.kind == "dir" else ():
+                warn(f"guests cannot use {link}, because it is a symbolic link: replace it with a bind mount")
+    allowed.write_allowed(places.ALLOWED, listed)
+    for sentence in sentences:
+        report(sentence)
+
+
+def find_links(place: str) -> list[Path]:
+    """Return up to five of a storage's directories that are symbolic links. Version 0.3 followed such links."""
+    with suppress(OSError):
+        folders = [Path(place, name) for name in ("images", "template", "template/iso")]
+        return [path for path in (*folders, *sorted(folders[0].glob("[0-9]*"))) if path.is_symlink()][:5]
+    return []

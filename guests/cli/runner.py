@@ -1,0 +1,119 @@
+"""Runs the commands for guests in an event loop, and prints the progress of their operations."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import signal
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import wraps
+from typing import Any
+
+from clusterd.admin.audit import find_origin
+from clusterd.cli.declare import argument
+from clusterd.cli.output import command_name, printable, write
+from clusterd.cli.steps import confirm
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import MEMBER, number
+from clusterd.client import AsyncClient
+from guests.admin.session import Result, Session
+
+guest_id = argument("vmid", "the guest's number", number(1, (1 << 32) - 1), metavar="ID")
+other_node = argument("node", "the other node's name", MEMBER)
+_LOG_EVERY = 5  # only every fifth line of progress is written to a file or pipe
+
+
+class _Printer:
+    """Prints the reports of a session. While operations run, the first Ctrl-C asks the nodes to abort them."""
+
+    def __init__(self, ui: Terminal, cluster: AsyncClient) -> None:
+        self.session = Session(cluster, self)
+        self._ui = ui
+        self._progress = 0  # lines of progress since the last other line
+
+    def __call__(self, sentence: str) -> None:
+        self._erase_progress()
+        self._ui(sentence)
+
+    def warn(self, sentence: str | None) -> None:
+        self._erase_progress()
+        self._ui.warn(sentence)
+
+    def on_progress(self, text: str) -> None:
+        if self._ui.json:
+            return
+        if sys.stdout.isatty():
+            write(f"\r\x1b[2K    {printable(text)[:74]}")
+        elif self._progress % _LOG_EVERY == 0:
+            write(f"    {printable(text)}\n")
+        self._progress += 1
+
+    def on_operations(self, count: int) -> None:
+        self._erase_progress()
+        if not count:
+            asyncio.get_running_loop().remove_signal_handler(signal.SIGINT)
+            return
+        with suppress(RuntimeError, ValueError):  # another program runs the command in a thread
+            asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self._on_interrupt)
+
+    def _on_interrupt(self) -> None:
+        if self.session.aborted:
+            raise KeyboardInterrupt
+        self.session.abort()
+
+    def _erase_progress(self) -> None:
+        if self._progress and sys.stdout.isatty():
+            write("\r\x1b[2K")
+        self._progress = 0
+
+
+def with_session(function: Callable[..., Awaitable[int | None]]) -> Callable[..., int]:
+    """Turn a coroutine function into a command's function. It receives a Session after the Terminal."""
+
+    async def connect(ui: Terminal, values: dict[str, Any]) -> int:
+        credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
+        async with AsyncClient(ui.socket(), name="clusterctl", credential=credential, origin=find_origin()) as cluster:
+            session = _Printer(ui, cluster).session
+            try:
+                return await function(ui, session, **values) or 0
+            finally:
+                await session.leave_group()
+
+    @wraps(function)
+    def run(ui: Terminal, **values: Any) -> int:
+        gc.enable()
+        loop = asyncio.new_event_loop()  # asyncio.run would keep Ctrl-C from ending a prompt
+        try:
+            return loop.run_until_complete(connect(ui, values))
+        finally:
+            for task in asyncio.all_tasks(loop):
+                task.cancel()
+                with suppress(BaseException):
+                    loop.run_until_complete(task)
+            loop.run_until_complete(loop.shutdown_asyncgens())
+            loop.close()
+
+    return run
+
+
+async def ask_user(session: Session, question: str, yes: bool, option: str = "--yes") -> None:
+    """Ask for confirmation unless `yes` is True. Raises ClientError if the user does not confirm."""
+    await session.leave_group()
+    confirm(f"{question} (yes/no)", yes, option)
+
+
+def print_result(ui: Terminal, result: Result, *notes: str) -> None:
+    """Print a workflow's result if --json was given, and otherwise the notes."""
+    if ui.json:
+        ui.print_json({**result, "steps": ui.done, "warnings": ui.warnings})
+    elif notes:
+        ui.print("\n".join(["", *map(printable, notes)]))
+
+
+def start_command(ui: Terminal, vmid: int | str) -> str:
+    """Return the command line that starts a guest, with the options that select this lab's node."""
+    options = [f"--{name} {value}" for name, value in (("lab", ui.lab), ("node", ui.node)) if value]
+    return " ".join([command_name(), *options, f"guest start {vmid}"])
