@@ -50,7 +50,8 @@ def find_surroundings() -> Surroundings:
     """Measure this host's networks, and search them for clusters. Raises OSError."""
     own = [one for one in interfaces.list_addresses() if one.usable]
     clusters = {one.id: one for one in reversed(discovery.find_clusters(own, WEB_PORT))}
-    quality = measure_networks(dict.fromkeys(one.interface for one in own))  # now the replying nodes are known, too
+    # Measure second, because the replies of the clusters have added their nodes to the ARP table.
+    quality = measure_networks(dict.fromkeys(one.interface for one in own), WEB_PORT)
     try:
         default = addresses.default_address(create.host_name(), addresses.DEFAULT_IP_VERSION)
     except UsageError:

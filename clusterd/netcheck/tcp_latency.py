@@ -7,7 +7,6 @@ whether or not a program accepts connections on the port.
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import socket
 import struct
 import time
@@ -29,23 +28,24 @@ class HostLatency(NamedTuple):
     loss: float
 
 
-async def measure_host(ip: str, port: int) -> HostLatency:
+async def measure_host(ip: str, port: int, attempts: int = ATTEMPTS) -> HostLatency:
     """Measure the path to a host. port: a port that its firewall does not block."""
-    found = await asyncio.gather(*(_connect(ip, port, number * INTERVAL) for number in range(ATTEMPTS)))
+    found = await asyncio.gather(*(_connect(ip, port, number * INTERVAL) for number in range(attempts)))
     times = sorted(one for one in found if one is not None)
-    return HostLatency(times[len(times) // 2] if times else None, 1 - len(times) / ATTEMPTS)
+    return HostLatency(times[len(times) // 2] if times else None, 1 - len(times) / attempts)
 
 
 async def _connect(ip: str, port: int, delay: float) -> float | None:
     """Return the round-trip time of the first packets of a connection, or None if they were lost."""
     await asyncio.sleep(delay)
-    family = socket.AF_INET6 if ipaddress.ip_address(ip).version == 6 else socket.AF_INET
+    ip, _, scope = ip.partition("%")  # a link-local address ends with the index of its interface
+    family, target = (socket.AF_INET6, (ip, port, 0, int(scope or 0))) if ":" in ip else (socket.AF_INET, (ip, port))
     with suppress(OSError), socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_END)
         begun = time.monotonic()
         try:
             async with asyncio.timeout(TIMEOUT):
-                await asyncio.get_running_loop().sock_connect(connection, (ip, port))
+                await asyncio.get_running_loop().sock_connect(connection, target)
         except ConnectionRefusedError:  # an answer, too
             return time.monotonic() - begun
         measured: int = struct.unpack_from(
