@@ -20,7 +20,7 @@ from guests.config.options import read_workers
 
 
 class Transfer(NamedTuple):
-    """How a migration copies a guest. See MigrationOptions in guests/service/departure.py."""
+    """The network settings of a migration. See MigrationOptions in guests/service/departure.py."""
 
     max_pause: float
     network: str | None = None
@@ -29,7 +29,7 @@ class Transfer(NamedTuple):
 
 
 class Takeover(NamedTuple):
-    """What the user must know before a guest is taken from a node that is off.
+    """The risks that the user must accept before a guest is taken from a node that is off.
 
     fenced:    the guest is protected, and its old node has had the time to kill it.
     copy_time: Unix time of the copy that replaces its local disks; None if it has only shared disks.
