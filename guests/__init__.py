@@ -1,5 +1,5 @@
 """Runs virtual machines on the nodes of a cluster. See docs/how-to/run-a-guest.md.
 
-A guest's file in the tree alone says which node may run it. Moving that file, on condition of its revision, is the one
-decisive step of a migration, of a takeover and of an automatic restart.
+The location of a guest's file in the tree decides which node may run the guest. A migration, a takeover and an
+automatic restart each take effect in one step: a compare-and-set that moves this file.
 """

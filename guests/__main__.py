@@ -11,7 +11,7 @@ import click
 
 from clusterd.host.log import configure_logging
 from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 
 
 @click.command("clusterd-guests", context_settings=HELP_OPTIONS)
@@ -32,22 +32,22 @@ def command(role: str, name: str, socket_path: str, lab: Path | None, log_level:
     To use it, run on each node: systemctl enable --now clusterd-guests
     """
     # Each role imports only what it needs, so that a guest starts quickly and the guard stays small.
-    places = Places(lab)
+    paths = HostPaths(lab)
     if role in ("qemu", "power-off"):
         from guests.qemu import starter
 
         if role == "qemu":
             starter.become_qemu()
-        starter.power_off(places, name)
+        starter.power_off(paths, name)
         return 0
     log = configure_logging(log_level)
     if role == "guard":
         from guests.fencing.guard import run_guard
 
-        run_guard(socket_path, places, log)
+        run_guard(socket_path, paths, log)
     from guests.service.main import run_service
 
-    os._exit(run_service(socket_path, places, log))  # a thread may be waiting for a storage that hangs
+    os._exit(run_service(socket_path, paths, log))  # a thread may be waiting for a storage that hangs
 
 
 main = partial(run_command, command)

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from clusterd.client import AsyncClient, ClientError, UsageError
 from clusterd.paths import STORAGES
 from clusterd.text import format_size
-from guests.admin.image_import import Source, examine_image, find_places, write_image
+from guests.admin.image_import import Source, examine_image, find_paths, write_image
 from guests.admin.session import Result, Session
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management
@@ -57,7 +57,7 @@ async def create_guest(session: Session, vmid: int | None, node_name: str | None
             Path(path).write_bytes(counter.counter_disk())
         if path and not node["local"]:
             raise UsageError("an image can only be imported on the guest's node", f"run this command on {node['name']}")
-        source = examine_image(find_places(session.cluster.path), path, opened) if path else None
+        source = examine_image(find_paths(session.cluster.path), path, opened) if path else None
         order = _make_order(new, source)
         vmid = int((await session.ask(node["name"], "create", vmid=vmid, order=order))["id"])
         if source is not None:
@@ -91,7 +91,7 @@ async def _import(session: Session, source: Source, vmid: int, node: str, storag
     """Write an image to a new guest's first disk. If that fails, destroy the guest."""
     try:
         storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, node)
-        write_image(find_places(session.cluster.path), source, storages.new_volume(storage_name, vmid, 0), size)
+        write_image(find_paths(session.cluster.path), source, storages.new_volume(storage_name, vmid, 0), size)
     except (ClientError, OSError, KeyboardInterrupt):
         with suppress(ClientError):
             guest = await session.read_guest(vmid)

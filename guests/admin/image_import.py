@@ -24,7 +24,7 @@ from guests.qemu.folders import is_private
 from guests.qemu.images import ImageFile, NeedsOtherFile, convert_image, detect_format, measure_image
 from guests.qemu.launcher import Launcher
 from guests.qemu.monitor import QemuRefused
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from guests.qemu.programs import run_program
 from guests.qemu.volumes import Volumes
 
@@ -42,14 +42,14 @@ class Source(NamedTuple):
     size: int
 
 
-def find_places(socket: str) -> Places:
+def find_paths(socket: str) -> HostPaths:
     """Return the directories of the node with this socket. A lab's node has them beside its socket."""
     folder = Path(socket).absolute().parent
     is_lab = (folder / "guests/run").is_dir() and folder.stat().st_uid == os.geteuid()
-    return Places(folder if is_lab else None)
+    return HostPaths(folder if is_lab else None)
 
 
-def examine_image(places: Places, path: str, opened: ExitStack) -> Source:
+def examine_image(paths: HostPaths, path: str, opened: ExitStack) -> Source:
     """Detect an image's format and size. Refuse an image with backing files, which could be any files of this host.
 
     opened: keeps the image pinned.
@@ -60,7 +60,7 @@ def examine_image(places: Places, path: str, opened: ExitStack) -> Source:
         run_program("cp", "--sparse=always", original, pinned)
     try:
         image_format = call_within(PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
-        size = measure_image(*_prepare_qemu(places, opened), ImageFile(pinned, image_format))
+        size = measure_image(*_prepare_qemu(paths, opened), ImageFile(pinned, image_format))
     except NeedsOtherFile:
         hint = "if you trust it, first merge them with `qemu-img convert`"
         raise UsageError(f"{path} refers to other files", hint) from None
@@ -69,11 +69,11 @@ def examine_image(places: Places, path: str, opened: ExitStack) -> Source:
     return Source(path, pinned, image_format, size)
 
 
-def write_image(places: Places, source: Source, volume: Volume, size: int) -> None:
+def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> None:
     """Fill an empty volume of `size` bytes. Raises ClientError and OSError."""
     try:
-        with Volumes(places).pin(volume) as target, ExitStack() as opened:
-            convert = partial(convert_image, *_prepare_qemu(places, opened), ImageFile(source.pinned, source.format))
+        with Volumes(paths).pin(volume) as target, ExitStack() as opened:
+            convert = partial(convert_image, *_prepare_qemu(paths, opened), ImageFile(source.pinned, source.format))
             if volume.format == "raw" or is_private(target):
                 convert(ImageFile(target, volume.format))
                 return
@@ -91,11 +91,11 @@ def write_image(places: Places, source: Source, volume: Volume, size: int) -> No
         raise Denied(f"cannot write to {volume}: {error.strerror}", hint) from None
 
 
-def _prepare_qemu(places: Places, opened: ExitStack) -> tuple[Launcher, str]:
+def _prepare_qemu(paths: HostPaths, opened: ExitStack) -> tuple[Launcher, str]:
     """Return the launcher and the name for a helper QEMU. Users other than root run it in a temporary directory."""
-    if os.geteuid() != 0 and not places.in_lab:
-        places = Places(Path(opened.enter_context(tempfile.TemporaryDirectory())))
-    return Launcher(places, Volumes(places), lambda: None), f"import-{os.getpid()}"
+    if os.geteuid() != 0 and not paths.in_lab:
+        paths = HostPaths(Path(opened.enter_context(tempfile.TemporaryDirectory())))
+    return Launcher(paths, Volumes(paths), lambda: None), f"import-{os.getpid()}"
 
 
 def _create_draft(opened: ExitStack) -> Path:

@@ -13,7 +13,7 @@ from clusterd.client import Client, ClientError, ConfigRefused, Denied, UsageErr
 from clusterd.host.deadlines import call_within
 from clusterd.paths import STORAGES
 from guests.config.storage import Storage, Storages
-from guests.qemu import allowed, places
+from guests.qemu import allowed, paths
 
 _TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
 
@@ -24,7 +24,7 @@ def list_storages(client: Client, *, is_host: bool) -> list[dict[str, Any]]:
     is_host: False for a lab's node, which allows all storages.
     """
     text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
-    listed = allowed.read_allowed(places.ALLOWED) if is_host else None
+    listed = allowed.read_allowed(paths.ALLOWED) if is_host else None
     rows: list[dict[str, Any]] = []
     for storage in Storages(text, client.status()["node"]["name"]).usable():
         place = _find_place(storage)
@@ -35,7 +35,7 @@ def list_storages(client: Client, *, is_host: bool) -> list[dict[str, Any]]:
 
 def allow(given: str, *, dry_run: bool) -> dict[str, Any]:
     """Allow volumes in a directory, `lvm:GROUP` or `zfs:DATASET`. Raises UsageError for a system directory."""
-    place, listed = _resolve(given), allowed.read_allowed(places.ALLOWED)
+    place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     if place not in listed and allowed.is_dangerous(place):
         text = f"{place} is a directory of the system, where volumes could give others control of this host"
         raise UsageError(text, "choose a directory of its own, such as /srv/guests")
@@ -44,7 +44,7 @@ def allow(given: str, *, dry_run: bool) -> dict[str, Any]:
 
 def withdraw(given: str, *, dry_run: bool) -> dict[str, Any]:
     """Remove a place from the list. Its volumes stay."""
-    place, listed = _resolve(given), allowed.read_allowed(places.ALLOWED)
+    place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     place = given if given in listed else place  # it may have become a link
     return _save(place, listed, [one for one in listed if one != place], "withdrawn", dry_run)
 
@@ -66,7 +66,7 @@ def _resolve(given: str) -> str:
 def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> dict[str, Any]:
     changed = [] if after == before else [f"{place} {'would be' if dry_run else 'is'} {outcome} on this host"]
     if changed and not dry_run:
-        allowed.write_allowed(places.ALLOWED, after)
+        allowed.write_allowed(paths.ALLOWED, after)
     return {"place": place, "allowed": after, "dry_run": dry_run, "changed": changed}
 
 
@@ -74,7 +74,7 @@ def _find_place(storage: Storage) -> str:
     """Return a storage's place. If its directory cannot be examined, assume that the path contains no links."""
     with suppress(ClientError):
         return call_within(_TIMEOUT, partial(allowed.place_of, storage), "")
-    return os.path.normpath("/" + storage.place.lstrip("/"))
+    return os.path.normpath("/" + storage.location.lstrip("/"))
 
 
 def allow_configured(
@@ -84,9 +84,9 @@ def allow_configured(
 
     read: returns the text of storage.cfg and this node's name.
     """
-    if only_first and os.path.lexists(places.ALLOWED):
+    if only_first and os.path.lexists(paths.ALLOWED):
         return
-    listed, sentences = allowed.read_allowed(places.ALLOWED), []
+    listed, sentences = allowed.read_allowed(paths.ALLOWED), []
     for storage in Storages(*read()).usable():
         place = _find_place(storage)
         if place not in listed and allowed.is_dangerous(place):
@@ -98,7 +98,7 @@ def allow_configured(
         with suppress(ClientError):
             for link in call_within(_TIMEOUT, partial(find_links, place), "") if storage.kind == "dir" else ():
                 warn(f"guests cannot use {link}, because it is a symbolic link: replace it with a bind mount")
-    allowed.write_allowed(places.ALLOWED, listed)
+    allowed.write_allowed(paths.ALLOWED, listed)
     for sentence in sentences:
         report(sentence)
 

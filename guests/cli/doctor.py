@@ -1,4 +1,4 @@
-"""Adds checks to `doctor` for what guests could do up to version 0.3. Each returns None if all is well."""
+"""Adds checks to `doctor` for setups that worked up to version 0.3 but no longer do. Each returns None if it passes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from guests.admin.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine
 from guests.config.storage import Storages, Volume
-from guests.qemu.places import Places, read_record
+from guests.qemu.paths import HostPaths, read_record
 from guests.qemu.volumes import Volumes
 
 
@@ -29,7 +29,7 @@ def links(facts: NodeFacts) -> Finding | None:
     found = []
     for storage in _read_storages(facts).usable():
         with suppress(ClientError, OSError):  # `status` reports a storage that is needed, but not allowed
-            found += find_links(Volumes(Places()).check_allowed(storage)) if storage.kind == "dir" else []
+            found += find_links(Volumes(HostPaths()).check_allowed(storage)) if storage.kind == "dir" else []
     if not found:
         return None
     link, target = shlex.quote(str(found[0])), shlex.quote(str(found[0].resolve()))
@@ -43,7 +43,7 @@ def links(facts: NodeFacts) -> Finding | None:
 
 def volumes(facts: NodeFacts) -> Finding | None:
     """Look for files of this node's guests that would be refused at their next start."""
-    here, refused = Volumes(Places()), {}
+    here, refused = Volumes(HostPaths()), {}
     for vmid, volume in _list_files(facts):
         with suppress(ClientError, OSError):  # `links` and `status` report what concerns the whole storage
             if here.exists(volume) and (reason := _find_refusal(here, volume)):
@@ -56,11 +56,11 @@ def volumes(facts: NodeFacts) -> Finding | None:
 
 def limits(facts: NodeFacts) -> Finding | None:
     """Name the guests whose QEMU was started by version 0.3, which did not record the sizes of their disks."""
-    places, old = Places(), []
+    paths, old = HostPaths(), []
     with suppress(OSError):  # only root can see them
         for vmid in sorted(_read_owners(facts)):
-            launch = read_record(places.run / str(vmid) / "launch")
-            if launch and "sizes" not in launch and places.process(str(vmid)):
+            launch = read_record(paths.run / str(vmid) / "launch")
+            if launch and "sizes" not in launch and paths.process(str(vmid)):
                 old.append(vmid)
     if not old:
         return None

@@ -13,7 +13,7 @@ from guests.config.protection import Protection
 
 
 def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]) -> list[Guest]:
-    """Return the protected guests that were running and the other ones with `onboot`, in their order."""
+    """Return the guests to start, in start-up order: protected ones that were running, and others with `onboot`."""
     wanted = [
         guest
         for guest in guests
@@ -24,7 +24,7 @@ def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]
 
 
 def startup_of(guest: Guest) -> Startup:
-    """Return a guest's key `startup`, or its default if it is invalid."""
+    """Return a guest's `startup` setting, or the default if it is invalid."""
     with suppress(ValueError):
         return parse_startup(guest.keys.get("startup", ""))
     return Startup()

@@ -1,7 +1,7 @@
 """Lets commands and services call the service of any node, through one closed process group of clusterd.
 
 The daemon admits only users who may change the cluster, and encrypts the messages. It also reports when a process or
-its node is gone. A process that hangs is found by a request for the operation `ping`, which every version accepts.
+its node is gone. A hung process is detected with the operation `ping`, which every version accepts.
 
 Each message is msgpack: [VERSION, id of the call, id of the called node, sent by the caller, kind, fields]. The caller
 sends `request`, and the service answers `accepted`. Then both may send other kinds, until the service sends `done` or
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 GROUP = "clusterd-guests"
 VERSION = 1
 ACCEPT_TIMEOUT = 10.0
-_STARTING = 3.0  # seconds to wait for a service that may be starting or restarting
-_MAX_WAITING = 1000  # messages of one call that nobody has read
+_START_TIMEOUT = 3.0  # seconds to wait for a service that may be starting or restarting
+_MAX_WAITING = 1000  # unread messages of one call
 _MAX_CALLS = 1000
 
 Member = tuple[int, int]
@@ -38,7 +38,7 @@ Member = tuple[int, int]
 
 
 class ContactLost(OutcomeUnknown):
-    """The other side of a call has gone. Its operation may have been carried out, or may continue."""
+    """The other side of a call has disconnected. The operation may be complete, or may still be running."""
 
 
 class Message(NamedTuple):
@@ -52,7 +52,7 @@ class Call:
     node:      the id of the called node.
     name:      a name for the other side, for messages.
     peer:      the process on the other side; None until the service has accepted the call.
-    lost:      the other side has gone. Messages that it sent before can still be read.
+    lost:      the other side has disconnected. Messages that it sent before can still be read.
     cancelled: the caller has asked to abort the operation.
     received:  the number of messages from the other side.
     """
@@ -67,7 +67,7 @@ class Call:
         self._changed = asyncio.Event()
 
     async def send(self, kind: str, **fields: Any) -> None:
-        """Send a message. If that fails, the call is lost."""
+        """Send a message. If that fails, mark the call as lost."""
         ident, is_caller = self.key
         data = msgpack.packb([VERSION, ident, self.node, is_caller, kind, fields])
         while True:
@@ -78,7 +78,7 @@ class Call:
                 if self.lost or not isinstance(error, LimitExceeded):
                     self.on_lost()
                     return
-            await asyncio.sleep(1.0)  # the ring is full, and the other side would wait forever
+            await asyncio.sleep(1.0)  # the ring is full; retry, or the other side would wait forever
 
     def poll(self) -> Message | None:
         """Return the next message, or None. Raises the other side's error, and ContactLost."""
@@ -92,7 +92,7 @@ class Call:
         return None
 
     async def receive(self) -> Message:
-        """Wait for the next message. See `poll`."""
+        """Wait for the next message. Raises the other side's error, and ContactLost."""
         while (message := self.poll()) is None:
             self._changed.clear()
             await self._changed.wait()
@@ -159,7 +159,7 @@ class Exchange:
         if not node["online"]:
             raise Failed(f"{name} is offline")
         try:
-            async with asyncio.timeout(_STARTING):
+            async with asyncio.timeout(_START_TIMEOUT):
                 while not any(
                     at == node["id"] for at, _ in self._members - (set() if self._on_request else {self._me})
                 ):
@@ -183,7 +183,7 @@ class Exchange:
                         await call.send("cancel")
 
     async def _watch(self, call: Call) -> None:
-        """End a call whose service, or the daemon in between, has stopped responding."""
+        """Ping the service while it sends nothing, and mark the call as lost if there is no reply."""
         while not call.lost:
             received = call.received
             await asyncio.sleep(ACCEPT_TIMEOUT)
@@ -200,7 +200,7 @@ class Exchange:
                 call.on_lost()
 
     async def ask(self, node: Node, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        """Call a node's service and return the result. See `call`."""
+        """Call a node's service and return the result. Raises the service's error, and the errors of `call`."""
         async with self.call(node, operation, **arguments) as call:
             return await call.expect("done")
 

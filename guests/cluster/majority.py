@@ -1,4 +1,7 @@
-"""Distinguishes a majority from a quorum. With some options, two parts of a cluster can both have the latter."""
+"""Checks for a true majority of the votes.
+
+Quorum is not enough: with options such as `two_node`, both halves of a split cluster can be quorate.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,12 @@ def configured_votes(status: Status) -> int:
 
 
 def has_majority(verdict: Quorum, configured: int) -> bool:
-    """Return True for a verdict that no other part of the cluster can have at the same time."""
+    """Return True if this node is quorate with more than half of the `configured` votes."""
     return verdict["quorate"] and "Forced" not in verdict["flags"] and 2 * verdict["votes"]["total"] > configured
 
 
 def require_majority(status: Status, what: str, hint: str = "") -> None:
-    """Raise NoQuorum unless this node is part of a majority. what: the thing that needs it."""
+    """Raise NoQuorum unless this node is part of a majority. what: the operation, such as `a migration`."""
     votes = configured_votes(status)
     if not has_majority(status["quorum"], votes):
         present = status["quorum"]["votes"]["total"]

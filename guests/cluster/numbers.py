@@ -19,7 +19,7 @@ from guests.config.options import read_number_range
 
 PATH = "reserved-ids"
 RESERVATION = 3600
-"""Seconds for which a number stays reserved, unless a guest gets it earlier."""
+"""Seconds for which a number stays reserved if no guest is created with it."""
 
 
 async def used_numbers(cluster: AsyncClient) -> set[int]:
@@ -55,7 +55,7 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
 
 
 async def plan_release(cluster: AsyncClient, vmid: int) -> Change:
-    """Return the change that ends a number's reservation. It fails if anyone reserves a number meanwhile."""
+    """Return the change that cancels a reservation. Its commit fails if the list has changed in the meantime."""
     file = (await read_files(cluster, [PATH]))[PATH]
     change = Change()
     change.write(PATH, file, "".join(line for line in file.text.splitlines(True) if not line.startswith(f"{vmid} ")))

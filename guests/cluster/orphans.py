@@ -1,4 +1,4 @@
-"""Finds out whether another node can take the guest of an offline node, so that nobody is told to try in vain."""
+"""Finds the nodes that can take over the guest of an offline node, so that hints suggest only what can work."""
 
 from __future__ import annotations
 
@@ -39,6 +39,6 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
 
 
 async def read_takers(cluster: AsyncClient, guest: tree.Guest) -> list[str]:
-    """Return the same as `find_takers`, by this node's files."""
+    """Read the files and reports that `find_takers` needs, and return its result."""
     files = {path: file.text for path, file in (await tree.read_files(cluster, SHARED_FILES)).items()}
     return find_takers(guest.vmid, guest.text, files, await read_reports(cluster))

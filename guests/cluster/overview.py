@@ -24,7 +24,7 @@ class CopyRow(TypedDict):
     """A job that copies a guest's local disks.
 
     every_s: None if the job's schedule is not supported.
-    time:    the moment that the copy shows, in Unix seconds; None if there is no copy, or its node does not report.
+    time:    Unix time of the copy's snapshot; None if there is no copy, or its node does not report.
     """
 
     job: str
@@ -101,7 +101,10 @@ async def read_overview(cluster: AsyncClient) -> Overview:
 
 
 def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) -> GuestState:
-    """Return the state that the owner reports, else that of a migration's target, else the reason why it is unknown."""
+    """Return a guest's state as its owner reports it, or otherwise as the target of its migration does.
+
+    If neither reports it, the state is "" and `detail` has the reason.
+    """
     if guest.node in reported:
         return reported[guest.node].guests.get(guest.vmid, GuestState())
     for report in reported.values():
@@ -124,7 +127,7 @@ async def require_own_management(cluster: AsyncClient) -> None:
 
 
 async def find_other_manager(cluster: AsyncClient) -> str:
-    """Return a sentence if Proxmox VE runs on any node, otherwise ""."""
+    """Return a message if Proxmox VE runs on any node and therefore manages the guests, otherwise ""."""
     names = {node["name"] for node in (await cluster.nodes())["nodes"]}
     managed = [value["node"] for value in (await cluster.values(_PROXMOX_VALUE))["values"] if value["node"] in names]
     if managed or proxmox.is_installed():

@@ -59,7 +59,7 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
 
 
 def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:
-    """Return what can be done for the guests of an offline node."""
+    """Return advice on how to recover the guests of an offline node."""
     from guests.cluster.orphans import find_takers
 
     takers = {
@@ -84,7 +84,7 @@ def _to_problem(trouble: Trouble, node: int) -> Problem:
         "fix": trouble.fix or None,
         "check": "guests",
         "code": trouble.code,
-        "since": float(min(max(trouble.since, 0), 1 << 33)),  # a time of which a date can be made
+        "since": float(min(max(trouble.since, 0), 1 << 33)),  # within the range of valid dates
     }
     if trouble.guest:
         problem["guest"] = trouble.guest
@@ -97,7 +97,7 @@ def _offline_since(status: Status, node: int) -> int:
 
 
 def _last_report(status: Status, values: list[StatusValue], name: str) -> int:
-    """Return the Unix time of a node's last report; without one, the time since which none has arrived."""
+    """Return the Unix time of a node's last report, or that of this daemon's start if it has received none."""
     last = next((decode_report(value["data"]) for value in values if value["node"] == name), None)
     return last.time if last else _started(status)
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 KEY = "clusterd-guests"
 INTERVAL = 10.0
-"""Seconds after which a report is repeated."""
+"""Seconds after which an unchanged report is published again."""
 MAX_AGE = 3.5 * INTERVAL
 _MAX_TROUBLES, _MAX_TEXT = 12, 300  # a report must fit into one status value
 
@@ -39,12 +39,12 @@ class GuestState(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """Something that needs attention.
+    """A problem that a node reports for `clusterctl status`.
 
     severity: error or warning.
-    code:     see docs/reference/problem-codes.md.
-    since:    Unix time at which it began, and
-    guest:    the guest that has it; the service fills in both (guests/service/host.py).
+    code:     see docs/problems.md.
+    since:    Unix time at which it began. `Host.set_trouble` fills it in.
+    guest:    the number of the affected guest. `Host.set_trouble` fills it in.
     """
 
     severity: str
@@ -60,7 +60,7 @@ class Report(NamedTuple):
 
     time:   when it was created, in Unix seconds.
     memory: MiB that are available for more guests.
-    guests: the guests that are not simply stopped.
+    guests: the states of all guests, except stopped ones without an operation.
     copies: guest -> the Unix time of the copy of its disks that this node keeps.
     refused: the storages that root does not allow on this node.
     """
@@ -97,7 +97,7 @@ def decode_report(data: bytes) -> Report | None:
 
 
 def _decode_trouble(found: Trouble, reported: int) -> Trouble:
-    """Check the types of a trouble. Version 0.3 sends no time, so that of its report stands in."""
+    """Convert a received problem's fields to their types. Version 0.3 sends no time, so use that of the report."""
     since = int(found.since) or reported
     return Trouble(str(found.severity), str(found.text), str(found.fix), str(found.code), since, int(found.guest))
 

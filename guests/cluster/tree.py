@@ -1,7 +1,7 @@
 """Finds guests in the tree, and changes their owners.
 
-A guest belongs to the node whose directory holds its file. Every start and every change of owner is a transaction on
-condition of the file's revision, so of several attempts that rely on the same revision, at most one succeeds.
+A guest belongs to the node whose directory contains its file. Every start and every change of owner is a
+compare-and-set on that file's revision. Of several attempts that expect the same revision, at most one succeeds.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Change:
     conditions: dict[str, int] = field(default_factory=dict)
 
     def write(self, path: str, old: File, text: str) -> None:
-        """Add the replacement of a file, on condition of its revision. An empty text removes the file."""
+        """Add a write that succeeds only if the file still has the revision of `old`. An empty text removes it."""
         self.conditions[path] = old.revision
         if text == old.text:
             return
@@ -70,7 +70,7 @@ class Change:
         self.parts.append({"op": "put", "path": path, "data": text.encode()})
 
     async def commit(self, cluster: AsyncClient) -> None:
-        """Make the change. Raises Conflict if a condition is not met, and the other errors of a write."""
+        """Commit the transaction. Raises Conflict if a condition is not met, and the other errors of a write."""
         if len(self.parts) == 1 and self.conditions.keys() == {path := self.parts[0]["path"]}:
             await cluster.transaction([{**self.parts[0], "revision": self.conditions[path]}])  # see `prepare_store`
         elif self.parts:
@@ -78,9 +78,10 @@ class Change:
 
 
 async def prepare_store(cluster: AsyncClient, node: str) -> None:
-    """Create a node's directory for guests, in a transaction. Raises ClientError.
+    """Create a node's directory for guests, in a transaction with several parts. Raises ClientError.
 
-    A store accepts its first transaction of several parts only while all nodes are online. A takeover must not be it.
+    The store accepts the first such transaction only while all nodes are online. Making one early ensures that a later
+    takeover, during which a node is offline, is not refused.
     """
     folders = f"nodes/{node}", f"nodes/{node}/qemu-server"
     await cluster.transaction([{"op": "mkdir", "path": path, "parents": True} for path in folders])
@@ -91,7 +92,7 @@ async def read_owners(cluster: AsyncClient) -> dict[int, str]:
 
 
 async def read_files(cluster: AsyncClient, paths: Iterable[str]) -> dict[str, File]:
-    """Return the files as this node has them, including missing ones."""
+    """Return this node's version of each file. A missing file is returned as an empty one with revision 0."""
     wanted = list(paths)
     found = dict.fromkeys(wanted, File())
     for start in range(0, len(wanted), _BATCH):
@@ -110,7 +111,7 @@ async def catch_up(cluster: AsyncClient) -> None:
 
 
 async def read_guests(cluster: AsyncClient, owners: dict[int, str]) -> list[Guest]:
-    """Return the files of these guests, without those that have just moved."""
+    """Read the files of these guests. Skip those that have just moved to another node."""
     files = await read_files(cluster, (guest_path(node, vmid) for vmid, node in owners.items()))
     found = ((vmid, node, files[guest_path(node, vmid)]) for vmid, node in sorted(owners.items()))
     return [Guest(vmid, node, file.revision, file.text) for vmid, node, file in found if file.revision]
@@ -145,7 +146,7 @@ async def require_node(cluster: AsyncClient, name: str | None = None) -> Node:
 
 
 async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
-    """Return the marks of all protected guests."""
+    """Return the protection settings of all protected guests."""
     try:
         paths = [entry["path"] for entry in (await cluster.ls(PROTECTED_GUESTS))["entries"] if entry["type"] == "file"]
     except NotFound:
@@ -175,7 +176,7 @@ async def require_released(cluster: AsyncClient, vmid: int) -> None:
 
 
 async def release(cluster: AsyncClient, vmid: int) -> None:
-    """End the hold of a restored guest, if it has one."""
+    """Allow a restored guest to run again. Do nothing if it is not held."""
     change, path = Change(), hold_path(vmid)
     if (file := await read_file(cluster, path)).revision:
         change.write(path, file._replace(text=file.text or "\n"), "")
@@ -183,12 +184,12 @@ async def release(cluster: AsyncClient, vmid: int) -> None:
 
 
 def touch(guest: Guest) -> Change:
-    """Return a change that gives the guest's file a new revision. It voids all attempts that rely on the old one."""
+    """Return a change that gives the guest's file a new revision, so that all attempts that expect the old one fail."""
     return Change([{"op": "touch", "path": guest.path}], {guest.path: guest.revision})
 
 
 async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
-    """Return the change that gives a guest to this node, together with its jobs and its protection."""
+    """Return the change that moves a guest to the node `to`, and updates its replication jobs and its protection."""
     path, mark = guest_path(to["name"], guest.vmid), protection_path(guest.vmid)
     change = Change(conditions={guest.path: guest.revision})
     change.parts.append({"op": "mkdir", "path": path.rpartition("/")[0], "parents": True})
@@ -197,7 +198,7 @@ async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
     change.write(
         REPLICATION_JOBS,
         files[REPLICATION_JOBS],
-        jobs.turn_jobs(files[REPLICATION_JOBS].text, guest.vmid, guest.node, to["name"]),
+        jobs.reverse_jobs(files[REPLICATION_JOBS].text, guest.vmid, guest.node, to["name"]),
     )
     if (protection := parse_protection(files[mark].text)) and protection.node:
         change.write(mark, files[mark], protection._replace(node=to["id"]).text)
@@ -217,11 +218,11 @@ async def decide(
     plan:      returns the change, from `touch` or `plan_move`. Called before each attempt.
     on_doubt:  called whenever the outcome cannot be known yet.
     contested: another node may be deciding too. Then only a majority counts: with `two_node`, both halves are quorate.
-    Return True if the guest belongs to this node afterwards. The old revision is void in any case.
+    Return True if the guest belongs to this node afterwards. In either case, the old revision no longer exists.
     """
 
     async def read_position() -> tuple[str, str | None]:
-        """Return this node's name and its ring. An outcome counts only if both are the same before and after it."""
+        """Return this node's name and ring id. An outcome is valid only if neither has changed while it was read."""
         status = await cluster.status()
         if contested:
             require_majority(status, "a migration")
@@ -242,7 +243,7 @@ async def decide(
 
 
 async def void(cluster: AsyncClient, guest: Guest, on_doubt: Callable[[], None], *, contested: bool = True) -> bool:
-    """Prevent every change that relies on this revision of a guest's file. See `decide`."""
+    """Make all pending changes fail that expect this revision of a guest's file. Arguments and result: see `decide`."""
 
     async def plan() -> Change:
         return touch(guest)

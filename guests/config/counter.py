@@ -1,8 +1,8 @@
 """Provides a guest of 512 bytes for trials and tests: a boot sector that counts.
 
 100 times per second, it increments a counter, writes it to the second sector of its disk, and prints it on its serial
-port. After a restart, it continues from the number on the disk. So a moment that a migration loses or repeats shows as
-a gap. The guest prints `E` after a disk error, and switches itself off when the power button or the key `q` is pressed.
+port. After a restart, it continues from the number on the disk. So a gap or a repetition reveals a
+faulty migration. The guest prints `E` after a disk error. The power button or the key `q` switches it off.
 """
 
 from __future__ import annotations

@@ -83,8 +83,8 @@ def remove_jobs(text: str, vmid: int, target: str | None = None) -> str:
     return text if left == sections else format_sections(left)
 
 
-def turn_jobs(text: str, vmid: int, old: str, new: str) -> str:
-    """Return the text for a guest that moves from `old` to `new`. A job that copied to `new` now copies to `old`."""
+def reverse_jobs(text: str, vmid: int, old: str, new: str) -> str:
+    """Return replication.cfg for a guest that moves from `old` to `new`. A job that copied to `new` is reversed."""
     sections = parse_sections(text)
     own = [one for one in sections if _is_job(one, vmid, None)]
     for section in own:

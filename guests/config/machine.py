@@ -1,7 +1,7 @@
 """Interprets a guest's file as the hardware of a virtual machine. Source: qm.conf(5) of Proxmox VE.
 
-Each key is applied, or has no effect on a running guest (_NOTES), or only tunes it and is reported as not applied
-(_TUNING). Any other key would change what the guest sees, so the guest is refused with the name of that key.
+Keys in _NOTES have no effect on a running guest. Keys in _TUNING only affect performance, and are reported as not
+applied. Any other unsupported key would change the guest's hardware, so the guest is refused, naming that key.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Machine:
 
 
 class _Reader:
-    """Converts the keys of one file, and collects all that it must refuse."""
+    """Converts the keys of one file, and collects the errors."""
 
     def __init__(self, text: str) -> None:
         self.left = read_keys(text)

@@ -20,7 +20,7 @@ _DEFAULT_UPPER = 1_000_000
 
 
 class Route(NamedTuple):
-    """The way in which a guest is copied to another node.
+    """The network settings for copying a guest to another node.
 
     network: in CIDR notation; "" for the network of the cluster's first link.
     secure:  the guest's memory is encrypted. Disks always are.
@@ -40,7 +40,7 @@ def parse_network(text: str) -> str:
 
 
 def read_route(text: str, option: str = "migration") -> Route:
-    """Return the route of the option `migration` or `replication`, which defaults to it. Raises ConfigRefused."""
+    """Return the route in the option `migration`, or in `replication`, which defaults to it. Raises ConfigRefused."""
     if not read_properties(text, option):
         option = "migration"
     given, limits = read_properties(text, option), read_properties(text, "bwlimit")
@@ -64,7 +64,7 @@ def read_workers(text: str) -> int:
 
 
 def read_mac_prefix(text: str) -> bytes:
-    """Return the first bytes of new MAC addresses; by default, of a locally administered one. Raises ConfigRefused."""
+    """Return the prefix of new MAC addresses. The default is locally administered. Raises ConfigRefused."""
     prefix = read_keys(text).get("mac_prefix", "02").lower()
     pattern = r"[0-9a-f][02468ace](:[0-9a-f]{2}){0,2}:?"
     return bytes.fromhex(_convert("mac_prefix", lambda: require_match(pattern, prefix)).replace(":", ""))

@@ -15,11 +15,11 @@ DEFAULT_PATIENCE, MAX_PATIENCE = 10, 3600
 
 
 class Protection(NamedTuple):
-    """The mark of a protected guest.
+    """The protection settings of a guest.
 
-    patience: seconds for which the guest survives, paused, on a node without quorum.
-    node:     the id of the node that has promised to kill the guest after that time, and keeps it running otherwise.
-              Only that node writes its id. 0 if the guest was stopped on purpose.
+    patience: seconds for which the guest stays paused on a node without quorum, before it is killed.
+    node:     the id of the node that runs the guest and guarantees to kill it in time. Only that node writes its id.
+              0 if the guest was stopped on purpose.
     """
 
     patience: int
@@ -35,7 +35,7 @@ def protection_path(vmid: int) -> str:
 
 
 def parse_protection(text: str) -> Protection | None:
-    """Return the mark in a file, or None if the text is empty or invalid."""
+    """Parse a guest's protection file. Return None if the text is empty or invalid."""
     keys = read_keys(text)
     try:
         patience = parse_number(keys.get("patience", ""), 1, MAX_PATIENCE)

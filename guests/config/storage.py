@@ -22,18 +22,18 @@ _DEVICE = re.compile(r"vm-([1-9]\d{0,9})-[\w-]{1,80}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """A place for disks.
+    """A storage for disks, as configured in storage.cfg.
 
-    kind:    dir, which includes mounted file systems; lvm, lvmthin or zfspool.
-    place:   the directory, the volume group or the dataset.
-    pool:    the thin pool of lvmthin; otherwise "".
-    shared:  all nodes see the same volumes.
-    mount:   a directory on which a file system must be mounted before the storage is used; otherwise "".
+    kind:     dir, which includes mounted file systems; lvm, lvmthin or zfspool.
+    location: the directory, the volume group or the dataset.
+    pool:     the thin pool of lvmthin; otherwise "".
+    shared:   all nodes see the same volumes.
+    mount:    a directory on which a file system must be mounted before the storage is used; otherwise "".
     """
 
     name: str
     kind: str
-    place: str
+    location: str
     pool: str = ""
     shared: bool = False
     mount: str = ""
@@ -57,7 +57,7 @@ class Volume:
         return f"{self.storage.name}:{self.name}"
 
     def variant(self, suffix: str) -> Volume:
-        """Return a volume beside this one. No guest's file can refer to it."""
+        """Return the volume with this name and a suffix. A guest's file cannot refer to such a name."""
         return replace(self, name=f"{self.name}.{suffix}")
 
 
@@ -117,7 +117,7 @@ class Storages:
         return {key: volume for key, volume in found.items() if volume.owner and not volume.storage.shared}
 
     def incoming_volumes(self, vmid: int, disks: Iterable[Disk]) -> dict[str, Volume]:
-        """Return the `local_volumes` of a guest that another node sends. Those of other guests are refused."""
+        """Return the local volumes of a guest that another node sends. Raises ConfigRefused for another guest's."""
         found = self.local_volumes(disks)
         for key, volume in found.items():
             if volume.owner != vmid:

@@ -1,7 +1,8 @@
-"""The guard: pauses and kills the protected guests of a node that is not part of a majority (timing.py).
+"""Pauses and kills the protected guests of a node that is not part of a majority (timing.py).
 
-It is a small process of its own, so that a restart of the service touches no guest. It uses signals, because QEMU's
-monitor may hang. Whenever it ends, systemd starts clusterd-guests-fence.service, which kills all protected guests.
+This guard is a small separate process, so that a restart of the service does not affect any guest. It uses signals,
+because QEMU's monitor may hang. Whenever it exits, systemd starts clusterd-guests-fence.service, which kills all
+protected guests.
 """
 
 from __future__ import annotations
@@ -15,16 +16,16 @@ from clusterd.client import Client, ClientError
 from clusterd.host import realtime
 from clusterd.host.systemd import Notifier
 from guests.cluster.majority import configured_votes, has_majority
-from guests.fencing.timing import Action, Silence
-from guests.qemu.places import Places, Process
+from guests.fencing.timing import Action, Isolation
+from guests.qemu.paths import HostPaths, Process
 
 if TYPE_CHECKING:
     from structlog.stdlib import BoundLogger
 
 UNIT = "clusterd-guests-guard.service"
-_INTERVAL = 0.1  # seconds between two questions to the daemon
+_INTERVAL = 0.1  # seconds between two queries to the daemon
 _TIMEOUT = 0.3  # seconds to wait for its answer
-_RECOUNT = 5.0  # seconds after which the configured votes are read again
+_RECOUNT_INTERVAL = 5.0  # seconds after which the configured votes are read again
 
 
 def boot_time() -> float:
@@ -33,24 +34,24 @@ def boot_time() -> float:
 
 
 class Guard:
-    """Applies this node's verdict to its protected guests."""
+    """Pauses, resumes or kills this node's protected guests, depending on whether it is part of a majority."""
 
-    def __init__(self, cluster: Client, places: Places, log: BoundLogger) -> None:
+    def __init__(self, cluster: Client, paths: HostPaths, log: BoundLogger) -> None:
         self._cluster = cluster
-        self._places = places
+        self._paths = paths
         self._log = log
-        self._silence = Silence(boot_time())
+        self._isolation = Isolation(boot_time())
         self._votes, self._counted = 0, ("", 0.0)  # the configured votes; the ring and the time of their count
         self._killed: set[Process] = set()
         self._paused: set[Process] = set()  # only for the log, because a QEMU can send itself the same signals
 
     def enforce(self) -> bool:
-        """Ask for the verdict once and act on it. Return False while a killed guest has not ended."""
+        """Query the quorum state once and act on it. Return False while a killed guest has not exited."""
         asked = boot_time()
         majority = self._ask_majority()
-        self._silence.on_answer(asked, boot_time(), majority)
-        for name, process, patience in self._places.protected():
-            action, is_paused = self._silence.judge(patience), process.is_paused()
+        self._isolation.on_answer(asked, boot_time(), majority)
+        for name, process, patience in self._paths.protected():
+            action, is_paused = self._isolation.judge(patience), process.is_paused()
             if action is Action.KILL and process not in self._killed:
                 process.send(signal.SIGKILL)
                 self._killed.add(process)
@@ -73,17 +74,17 @@ class Guard:
         with suppress(ClientError):
             verdict = self._cluster.quorum()
             ring, when = self._counted
-            if ring != verdict["ring_id"] or boot_time() > when + _RECOUNT:
+            if ring != verdict["ring_id"] or boot_time() > when + _RECOUNT_INTERVAL:
                 self._votes = configured_votes(self._cluster.status())
                 self._counted = verdict["ring_id"] or "", boot_time()
             return has_majority(verdict, self._votes)
         return False
 
 
-def run_guard(socket: str, places: Places, log: BoundLogger) -> NoReturn:
-    """Guard until the process is killed."""
-    guard, notifier = Guard(Client(socket, timeout=_TIMEOUT, name="clusterd-guests"), places, log), Notifier()
-    if not places.in_lab:
+def run_guard(socket: str, paths: HostPaths, log: BoundLogger) -> NoReturn:
+    """Run the guard until the process is killed."""
+    guard, notifier = Guard(Client(socket, timeout=_TIMEOUT, name="clusterd-guests"), paths, log), Notifier()
+    if not paths.in_lab:
         realtime.schedule_realtime(log)
         realtime.lock_memory(log)
     notifier.ready("guarding the protected guests")

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
 
 MARGIN = 25.0
-"""Seconds from the end of a guest's patience until another node may start it."""
+"""Seconds between the time at which a guest is killed and its earliest restart on another node."""
 MAX_WATCHDOG = 10
 """The longest timeout of the hardware watchdog, in seconds, for which MARGIN suffices."""
 _UNSAFE_OPTIONS = {
@@ -56,8 +56,8 @@ class Action(Enum):
     KILL = "kill"
 
 
-class Silence:
-    """Tracks the time for which the owner of protected guests has not been part of a majority."""
+class Isolation:
+    """Tracks how long this node has not been part of a majority."""
 
     def __init__(self, now: float) -> None:
         self._confirmed = now  # the time of the last request whose answer was a majority
@@ -65,20 +65,23 @@ class Silence:
         self._majority = False
 
     def on_answer(self, asked: float, now: float, majority: bool) -> None:
-        """Record the daemon's answer, or its lack. The time before it counts as silence, even if the guard slept."""
+        """Record the result of a quorum query that was sent at `asked`. Without an answer, `majority` is False.
+
+        All time since the last confirmed majority counts as isolation, even if the guard was not running.
+        """
         self._seconds, self._majority = now - self._confirmed, majority
         if majority:
             self._confirmed = asked
 
     def judge(self, patience: float) -> Action:
-        """Return what to do with a guest, as of the last answer."""
+        """Return the action for a guest with this patience, based on the last query."""
         if self._seconds >= patience:
             return Action.KILL
         return Action.RUN if self._majority else Action.PAUSE
 
 
 class Absences:
-    """Tracks the time for which this node has continuously been part of a majority without each other node."""
+    """Tracks how long each other node has been absent while this node was continuously part of a majority."""
 
     def __init__(self) -> None:
         self._since = math.inf
@@ -98,7 +101,7 @@ class Absences:
     def remaining(self, node: int, patience: float, now: float, ring: str | None) -> float:
         """Return the seconds until a node's guest may be restarted: 0 if it may, infinity if the node is not absent.
 
-        ring: that of a verdict that was requested after the guest's file had been read.
+        ring: the current ring id. The caller must query it after reading the guest's file.
         """
         if node in self._members or ring != self._ring:
             return math.inf

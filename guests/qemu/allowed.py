@@ -1,6 +1,6 @@
-"""Keeps the list of the places in which root allows guests' volumes on this host.
+"""Stores the list of the places in which root allows guests' volumes on this host.
 
-storage.cfg is in the tree, which lesser users can change. So it only chooses among these places. The file has one place
+Unprivileged users can change storage.cfg, so a storage works only if its place is in this list. The file has one place
 per line: a directory whose path contains no link, `lvm:GROUP` or `zfs:DATASET`.
 """
 
@@ -14,7 +14,7 @@ from pathlib import Path, PurePath
 
 from clusterd.client import ConfigRefused
 from guests.config.storage import LOCAL_DIRECTORY, Storage
-from guests.qemu.places import sync_path
+from guests.qemu.paths import sync_path
 
 _HEADER = "# The places in which guests may have volumes on this host. See: clusterctl storage --help\n"
 _PLACE = re.compile(r"/[ -~]*|lvm:\w[\w.+-]*|zfs:\w[\w.+-]*(/\w[\w.+-]*)*", re.ASCII)
@@ -33,9 +33,9 @@ def resolve_place(text: str) -> str:
 
 
 def place_of(storage: Storage) -> str:
-    """Return the place of a storage. See `resolve_place`."""
+    """Return the entry that a storage needs in the list. Blocks. Raises ConfigRefused if it is invalid."""
     prefix = {"dir": "", "zfspool": "zfs:"}.get(storage.kind, "lvm:")
-    return resolve_place(prefix + storage.place)
+    return resolve_place(prefix + storage.location)
 
 
 def is_dangerous(place: str) -> bool:
@@ -44,7 +44,7 @@ def is_dangerous(place: str) -> bool:
 
 
 def advise(place: str) -> str:
-    """Return the next step for a place that is not allowed."""
+    """Return a hint for a place that is not allowed."""
     if is_dangerous(place):
         return "that is a directory of the system: choose another one in storage.cfg"
     return f"clusterctl storage allow {shlex.quote(place)}"

@@ -1,4 +1,4 @@
-"""Checks QEMU's answers, because a guest may have taken its QEMU over. Source: QEMU's QMP reference.
+"""Validates QEMU's answers, because a guest may have compromised its QEMU. Source: QEMU's QMP reference.
 
 Only the fields that are listed here reach the service.
 """
@@ -74,7 +74,7 @@ _SHAPES: dict[str, Any] = {
 
 
 def check_answer(command: str, answer: object) -> Any:
-    """Return what the service may use of an answer; None for a command that is not listed. Raises ValueError."""
+    """Return the validated fields of an answer, or None if the command is not listed. Raises ValueError."""
     return _adapter(command).validate_python(answer, strict=True) if command in _SHAPES else None
 
 

@@ -14,7 +14,7 @@ LOAD_WORD, LOAD_HALF, AND, IF_EQUAL, RETURN = 0x20, 0x28, 0x54, 0x15, 0x06
 
 
 def step(operation: int, value: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
-    """Return one instruction. A condition skips so many of the following ones."""
+    """Return one instruction. For a conditional jump, `skip_if_*` is the number of instructions to skip."""
     return struct.pack("HBBI", operation, skip_if_true, skip_if_false, value & 0xFFFFFFFF)
 
 

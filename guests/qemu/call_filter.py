@@ -1,8 +1,9 @@
 """Forbids the system calls with which a QEMU could misuse the descriptors that it is given. Source: seccomp(2).
 
-A disk's file could get blocks beyond its end, which no limit on its size counts. The TCP socket of a transfer belongs
-to the host's network, and could be connected anew to any address. A tap device could outlive its guest, or
-get an address that its bridge adopts, which interrupts the host's connections. QEMU's filter and systemd's allow these.
+QEMU's own filter and systemd's would allow a compromised QEMU to:
+- allocate blocks beyond the end of a disk's file, which the limit on the file size does not count;
+- reconnect the TCP socket of a transfer, which belongs to the host's network, to any address;
+- make a tap device persistent, or give it an address that the bridge adopts, which interrupts the host's connections.
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ _CALL, _ARGUMENTS = 0, 16  # offsets in `struct seccomp_data`
 
 
 def install_filter() -> None:
-    """Filter the calls of this process and of the programs that it executes. Raises OSError.
+    """Filter the system calls of this process and of the programs that it executes. Raises OSError.
 
-    It does nothing on other architectures. QEMU's own filter forbids the calls of a second one, such as i386.
+    On unsupported architectures, do nothing. QEMU's own filter blocks the calls of a secondary ABI, such as i386.
     """
     if sys.maxsize < 1 << 32 or (numbers := _NUMBERS.get(os.uname().machine)) is None:
         return

@@ -17,8 +17,11 @@ from guests.qemu.volumes import Image
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 _SLOTS = {"vga": 2, "balloon": 3, "scsi": 5, "sata": 7, "agent": 8, "virtio": 10, "net": 18}
 _UNALIGNED = 8
-"""KiB that are added to each block of an emulated guest's memory. If its size is a multiple of 256 KiB, QEMU 7.2 misses
-writes after the first round of a migration, and the target receives old pages."""
+"""KiB that are added to each memory block of an emulated guest, to work around a bug in QEMU 7.2.
+
+If a block's size is a multiple of 256 KiB, QEMU misses writes after the first round of a migration. The target then
+receives outdated pages.
+"""
 _HYPER_V = ("hv_relaxed", "hv_vapic", "hv_time", "hv_spinlocks=0x1fff")
 
 Arguments = Iterator[tuple[str, str]]
@@ -70,7 +73,7 @@ def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
 
 
 def _common(name: str, given: Descriptors, cds: Collection[str] = ()) -> Arguments:
-    """Yield the options of every QEMU. It ignores the locks on `cds`, where any guest's QEMU could set some."""
+    """Yield the options that every QEMU gets. Locks on the images in `cds` are ignored: any QEMU could set them."""
     yield from (("-name", name), ("-display", "none"), ("-sandbox", SANDBOX), ("-msg", "timestamp=on"))
     for monitor in ("monitor", "power"):
         yield "-chardev", _socket(monitor, given)
@@ -85,7 +88,7 @@ def _socket(name: str, given: Descriptors) -> str:
 
 
 def _board(machine: Machine) -> Arguments:
-    # Without the description that follows a migration's last byte, a source that fails to send cannot resume a guest
+    # Omit the description after a migration's last byte. If sending it failed, the source would resume a guest
     # that the target has received completely.
     yield "-machine", f"{machine.chipset},suppress-vmdesc=on{'' if machine.acpi else ',acpi=off'}"
     yield "-accel", "kvm" if machine.kvm else "tcg"
@@ -110,8 +113,8 @@ def _board(machine: Machine) -> Arguments:
         yield "-device", f"vmgenid,guid={machine.vmgenid}"
     if _is_q35(machine):
         for port in range(4):
-            place = f"bus=pcie.0,addr=0x1c.{port},multifunction=on"
-            yield "-device", f"ioh3420,id=port{port},{place},port={port + 1},chassis={port + 1}"
+            address = f"bus=pcie.0,addr=0x1c.{port},multifunction=on"
+            yield "-device", f"ioh3420,id=port{port},{address},port={port + 1},chassis={port + 1}"
         yield "-device", "i82801b11-bridge,id=dmi,bus=pcie.0,addr=0x1e"
         yield "-device", "pci-bridge,id=pci.0,bus=dmi,addr=1,chassis_nr=1"
     if machine.graphics:
@@ -147,8 +150,8 @@ def _disk(machine: Machine, disk: Disk) -> str:
     if disk.bus == "virtio":
         words = ["virtio-blk-pci", _slot("virtio", index), f"discard={_switch(disk.discard)}"]
     elif disk.bus == "scsi":
-        place = f"scsi-id=0,lun={index}" if machine.controller == "virtio-scsi-pci" else f"scsi-id={index}"
-        words = [f"scsi-{kind}", "bus=scsi.0", place, f"device_id=drive-{disk.key}"]
+        address = f"scsi-id=0,lun={index}" if machine.controller == "virtio-scsi-pci" else f"scsi-id={index}"
+        words = [f"scsi-{kind}", "bus=scsi.0", address, f"device_id=drive-{disk.key}"]
     elif disk.bus == "sata":
         words = [f"ide-{kind}", f"bus=sata.{index}"]
     else:

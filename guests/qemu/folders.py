@@ -14,7 +14,7 @@ from pathlib import Path
 
 from clusterd.client import ConfigRefused
 from clusterd.host.pinning import name_of, pin
-from guests.qemu.places import sync_path
+from guests.qemu.paths import sync_path
 
 _PIN = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 _LOCAL_SYSTEMS = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "xfs", "zfs")
@@ -67,7 +67,10 @@ def pin_file(path: Path, *, device: bool = False) -> Iterator[Path]:
 
 
 def is_private(pinned: Path) -> bool:
-    """Return True if only root and this user can change a file. A file server can claim any owner, so it never is."""
+    """Return True if only root and this user can change a file.
+
+    Files on a network file system never qualify, because their server can report any owner.
+    """
     mount = Path(f"/proc/self/fdinfo/{pinned.name}").read_text().partition("mnt_id:")[2].split()[0]
     mounts = Path("/proc/self/mountinfo").read_text(errors="replace").split("\n")
     kinds = [line.partition(" - ")[2].split()[0] for line in mounts if line.startswith(f"{mount} ")]

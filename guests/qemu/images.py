@@ -1,8 +1,8 @@
 """Measures, converts and merges images whose content is not trusted. All functions block, and raise Failed and OSError.
 
-A QEMU without a guest does the work, confined like any other (launcher.py). qemu-img cannot: it opens images only by
-name, so it would need the rights of their owner. No option keeps QEMU from opening the data file that a qcow2 header
-names, so callers pass only images that they have checked, and that nobody else can change.
+A QEMU without a guest does the work, in the usual sandbox (launcher.py). qemu-img is not used, because it opens images
+only by name and would need their owner's permissions. QEMU always opens the data file that a qcow2 header names. So
+callers must pass only images that they have checked, and that nobody else can change.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 from clusterd.client import Failed
 from guests.qemu.instance import Instance
 from guests.qemu.launcher import Launcher
-from guests.qemu.places import sync_path
+from guests.qemu.paths import sync_path
 from guests.qemu.volumes import Image, read_header
 
 _FORMATS = {  # by the first bytes; all others are raw
@@ -67,7 +67,7 @@ def detect_format(path: Path) -> str:
 
 
 def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:
-    """Return the bytes that a guest sees of an image. name: of the QEMU. Raises NeedsOtherFile."""
+    """Return an image's virtual size in bytes. name: a name for the helper QEMU. Raises NeedsOtherFile."""
 
     async def measure() -> int:
         async with _launch(launcher, name, source.path, None) as qemu:
@@ -92,7 +92,7 @@ def convert_image(launcher: Launcher, name: str, source: ImageFile, target: Imag
 
 
 def merge_image(launcher: Launcher, name: str, changes: Path, base: ImageFile) -> None:
-    """Write the blocks that a qcow2 image has to another image, and wait until that is on disk. Can be repeated."""
+    """Write the allocated blocks of the qcow2 image `changes` to `base`, and flush them. This is idempotent."""
 
     async def merge() -> None:
         async with _launch(launcher, name, changes, base) as qemu:
@@ -105,7 +105,10 @@ def merge_image(launcher: Launcher, name: str, changes: Path, base: ImageFile) -
 
 @asynccontextmanager
 async def _launch(launcher: Launcher, name: str, source: Path, target: ImageFile | None) -> AsyncIterator[Instance]:
-    """Yield a QEMU with the nodes `bytes` and `target`. The source counts as raw, so its header raises no limit."""
+    """Yield a QEMU with the block nodes `bytes` (the source) and `target`.
+
+    The source is opened as a raw file, so that a forged size in its header cannot raise QEMU's limits.
+    """
     images = {"bytes": partial(_open, ImageFile(source, "raw"), os.O_RDONLY)}
     if target is not None:
         images["target"] = partial(_open, target, os.O_RDONLY, os.O_RDWR)
@@ -119,7 +122,7 @@ def _open(image: ImageFile, *modes: int) -> Image:
 
 
 async def _add_source(qemu: Instance, image_format: str, backing: str | None = None) -> int:
-    """Interpret the node `bytes` as the node `source`, and return its size. Raises NeedsOtherFile."""
+    """Add the block node `source`, which reads `bytes` in this format. Return its size. Raises NeedsOtherFile."""
     list_nodes = partial(qemu.execute, "query-named-block-nodes", {"flat": True})
     known = {node["node-name"] for node in await list_nodes()}
     options = {"driver": image_format, "node-name": "source", "file": "bytes", "read-only": True}
@@ -131,7 +134,7 @@ async def _add_source(qemu: Instance, image_format: str, backing: str | None = N
 
 
 async def _run_job(qemu: Instance, command: str, arguments: Mapping[str, object]) -> None:
-    """Copy from the node `source`, until QEMU has written and flushed everything."""
+    """Run a block job that copies from the node `source`, and wait until QEMU has flushed everything."""
     await qemu.execute(command, {"job-id": "copy", "device": "source", "auto-dismiss": False, **arguments})
     is_complete = False
     while True:

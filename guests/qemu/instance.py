@@ -1,4 +1,4 @@
-"""Represents one running QEMU. It does not depend on the service's process, which finds it again after a restart."""
+"""Controls one running QEMU. QEMU outlives the service, which reconnects to it after a restart."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from clusterd.client import Failed
 from clusterd.host import kernel
 from clusterd.host.waiting import Deadline
 from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
-from guests.qemu.places import Process, read_record, write_record
+from guests.qemu.paths import Process, read_record, write_record
 
 POLL = 0.1
-"""Seconds after which a waiting operation looks at its progress, unless an event wakes it earlier."""
+"""Seconds between two checks of an operation's progress, unless an event comes earlier."""
 _QUIT_TIMEOUT, _KILL_TIMEOUT, _OUTPUT_TIMEOUT = 20.0, 10.0, 2.0
 _STATE_EVENTS = {"STOP": "paused", "RESUME": "running", "SUSPEND": "suspended", "WAKEUP": "running"}
 
@@ -57,7 +57,7 @@ class Instance:
 
     @property
     def patience(self) -> int:
-        """The seconds after which the guard kills this guest without a majority; 0 if the guard ignores it."""
+        """The seconds without a majority after which the guard kills this guest; 0 if it is not protected."""
         return int(read_record(self.folder / "patience") or 0)
 
     def set_patience(self, seconds: int) -> None:
@@ -73,25 +73,25 @@ class Instance:
         return self.status
 
     async def attempt(self, command: str, arguments: dict[str, Any] | None = None) -> None:
-        """Run a command that may be refused because there is nothing to do. Raises QemuGone."""
+        """Run a command and ignore a refusal, which means that there is nothing to do. Raises QemuGone."""
         with suppress(QemuRefused):
             await self.execute(command, arguments)
 
     async def resume(self, *, announce: bool = False) -> None:
-        """Let the guest run. announce: make the network's switches learn where it is. Raises Failed."""
+        """Resume the guest. announce: send packets from which switches learn its new port. Raises Failed."""
         await self.execute("cont")
         self.status = "running"
         if announce:
             await self.attempt("announce-self", {"initial": 50, "max": 550, "rounds": 5, "step": 100})
 
     async def wait_change(self, seconds: float = POLL) -> None:
-        """Wait for QEMU's next event, or for its end. Events since the last call count."""
+        """Wait at most `seconds` for QEMU's next event or its exit. Return at once if one came since the last call."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self._changed.wait(), seconds)
         self._changed.clear()
 
     async def wait_for_output(self) -> None:
-        """Wait until the last output of a QEMU that has ended is in its files (output.py)."""
+        """After QEMU has exited, wait until its remaining output has been written to its files (output.py)."""
         deadline = Deadline(_OUTPUT_TIMEOUT)
         with suppress(FileNotFoundError), (self.folder / "output").open("rb") as lock:
             while deadline.left:
@@ -101,7 +101,7 @@ class Instance:
                 await deadline.sleep_async(POLL / 10)
 
     async def quit(self) -> None:
-        """End QEMU after it has written its caches; kill it if it hangs. Raises Failed if it does not end."""
+        """Stop QEMU after it has flushed its caches, or kill it if it hangs. Raises Failed if it does not exit."""
         self.powered_off = True
         if not self.process.is_paused():
             with suppress(TimeoutError):
@@ -112,7 +112,7 @@ class Instance:
         await self.kill()
 
     async def kill(self) -> None:
-        """End QEMU at once, so that it writes nothing more. Raises Failed if it does not end."""
+        """Kill QEMU, so that it writes nothing more. Raises Failed if it does not exit."""
         self.powered_off = True
         self.process.send(signal.SIGKILL)
         try:

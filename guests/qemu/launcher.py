@@ -1,4 +1,4 @@
-"""Starts QEMU without root, files or a network of its own, and finds the QEMUs of an earlier service.
+"""Starts QEMU in a sandbox without root, files or network, and finds running QEMUs after a restart of the service.
 
 With systemd, each QEMU runs in an instance of clusterd-guest@.service, with its own user, control group and sandbox.
 Without systemd, and in labs, it is a plain process; root runs it as `nobody` in an empty network namespace.
@@ -34,7 +34,7 @@ from guests.qemu.command_line import Descriptors
 from guests.qemu.instance import Instance
 from guests.qemu.limits import Limits, compute_limits, read_size
 from guests.qemu.monitor import QemuGone
-from guests.qemu.places import Places, Process, write_record
+from guests.qemu.paths import HostPaths, Process, write_record
 from guests.qemu.programs import QEMU, find_program, run_program
 from guests.qemu.starter import Launch, send_launch
 from guests.qemu.tap import open_tap
@@ -50,7 +50,7 @@ def unit_of(name: str) -> str:
 
 
 def check_hardware(machine: Machine) -> None:
-    """Raise ConfigRefused if this host or its QEMU cannot provide a machine. Blocks for a moment."""
+    """Raise ConfigRefused if this host or its QEMU does not support a guest's hardware. Blocks for a moment."""
     find_program(QEMU)
     if machine.kvm and not _KVM.exists():
         hint = "enable virtualization in its firmware, or add `kvm: 0` to emulate the processor"
@@ -68,17 +68,17 @@ class Launcher:
     on_change: see Instance.
     """
 
-    def __init__(self, places: Places, volumes: Volumes, on_change: Callable[[], None]) -> None:
-        self._places = places
+    def __init__(self, paths: HostPaths, volumes: Volumes, on_change: Callable[[], None]) -> None:
+        self._paths = paths
         self._volumes = volumes
         self._on_change = on_change
-        self.uses_systemd = not places.in_lab and Path("/run/systemd/system").is_dir()
+        self.uses_systemd = not paths.in_lab and Path("/run/systemd/system").is_dir()
 
     def find_running(self) -> dict[str, Instance]:
         """Return the QEMUs that are running, by name, and remove the files of the others."""
         found = {}
-        for folder in filter(Path.is_dir, self._places.run.iterdir()):
-            if process := self._places.process(folder.name):
+        for folder in filter(Path.is_dir, self._paths.run.iterdir()):
+            if process := self._paths.process(folder.name):
                 found[folder.name] = Instance(folder, process, self._on_change)
             else:
                 shutil.rmtree(folder)
@@ -96,7 +96,7 @@ class Launcher:
         """
         record = {"text": text, "down": machine.startup.down}
         prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
-        return await self._launch(self._places.log(machine.vmid), str(machine.vmid), machine, record, prepare)
+        return await self._launch(self._paths.log(machine.vmid), str(machine.vmid), machine, record, prepare)
 
     async def launch_disks(self, vmid: int, images: Mapping[str, Callable[[], Image]]) -> Instance:
         """Start a QEMU that only copies disks. Raises ClientError and OSError.
@@ -104,13 +104,13 @@ class Launcher:
         images: the name of a block node -> a function that opens its image, in a thread.
         """
         prepare = partial(_prepare_disks, images, None)
-        return await self._launch(self._places.log(vmid), f"{vmid}-disks", None, _NO_GUEST, prepare)
+        return await self._launch(self._paths.log(vmid), f"{vmid}-disks", None, _NO_GUEST, prepare)
 
     @asynccontextmanager
     async def launch_helper(self, name: str, images: Mapping[str, Callable[[], Image]]) -> AsyncIterator[Instance]:
-        """Yield a QEMU as `launch_disks` does, which ends with the block, or with this process, and leaves no files."""
-        folder = self._places.run / name
-        self._places.run.mkdir(0o700, parents=True, exist_ok=True)
+        """Yield a QEMU that only copies disks. It exits with the block or with this process, and leaves no files."""
+        folder = self._paths.run / name
+        self._paths.run.mkdir(0o700, parents=True, exist_ok=True)
         with ExitStack() as opened:
             theirs, _ = (_keep(opened, end) for end in os.pipe())
             prepare = partial(_prepare_disks, images, theirs)
@@ -142,9 +142,9 @@ class Launcher:
         }
         taps = {}
         for card in machine.cards:
-            name = "tap%d" if self._places.in_lab else f"tap{machine.vmid}i{card.index}"  # a lab's nodes share a host
+            name = "tap%d" if self._paths.in_lab else f"tap{machine.vmid}i{card.index}"  # a lab's nodes share a host
             taps[card.key] = _keep(opened, open_tap(name, card))
-        console = self._places.console(machine.vmid)
+        console = self._paths.console(machine.vmid)
         console.unlink(missing_ok=True)
         ports = [*(f"serial{number}" for number in machine.serials), *(["agent"] if machine.agent else [])]
         output = _keep(opened, _open_log(console)) if machine.serials else None
@@ -160,8 +160,8 @@ class Launcher:
         prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
     ) -> Instance:
         """Start QEMU and wait until it answers. prepare: opens its descriptors and returns its arguments."""
-        folder = self._places.run / name
-        if self._places.process(name):
+        folder = self._paths.run / name
+        if self._paths.process(name):
             raise Failed(f"an earlier QEMU ({name}) has not ended", "check whether its storage hangs")
         before = log.stat().st_size if log.exists() and log.parent != folder else 0
         process = await asyncio.to_thread(self._spawn, folder, log, machine, record, prepare)
@@ -175,7 +175,10 @@ class Launcher:
         return instance
 
     def _clear(self, folder: Path) -> None:
-        """Remove what is left of a QEMU that has ended. Its unit may outlive it for a moment, and needs the folder."""
+        """Remove the files of a QEMU that has exited.
+
+        Its unit may still be stopping, and needs the folder until then.
+        """
         if self.uses_systemd:
             run_program("systemctl", "stop", unit_of(folder.name))
         shutil.rmtree(folder, ignore_errors=True)
@@ -220,7 +223,7 @@ def _prepare_disks(
 
 
 def _attach_lifeline(launch: Launch, process: Process) -> None:
-    """Make the kernel send SIGKILL where it would send SIGIO. Source: fcntl(2), "Managing signals"."""
+    """Make the kernel kill QEMU when the lifeline pipe is closed, by sending SIGKILL instead of SIGIO (fcntl(2))."""
     if launch.lifeline is not None:
         fcntl.fcntl(launch.lifeline, fcntl.F_SETOWN, process.pid)
         fcntl.fcntl(launch.lifeline, fcntl.F_SETSIG, signal.SIGKILL)
@@ -262,7 +265,7 @@ def _start_process(folder: Path, launch: Launch, limits: Limits) -> Process:
 
 
 def _can_limit_memory() -> bool:
-    """Return True if the kernel offers systemd the controller for memory, in either version of control groups."""
+    """Return True if the memory controller is available, with control groups of version 1 or 2."""
     listed = _CGROUPS / "cgroup.controllers"
     return "memory" in listed.read_text().split() if listed.exists() else (_CGROUPS / "memory").is_dir()
 
@@ -299,7 +302,7 @@ def _open_log(path: Path) -> int:
 
 
 def _last_message(log: Path, offset: int) -> str:
-    """Return the last error that QEMU has written after `offset`, without its prefix and its echo of an option."""
+    """Return the last error in QEMU's log after `offset`, without the program name and the quoted option."""
     with suppress(OSError), log.open("rb") as file:
         file.seek(offset)
         lines = (text := file.read(65536).decode(errors="replace")).splitlines()

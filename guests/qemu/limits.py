@@ -1,7 +1,7 @@
-"""Computes how much memory, how many threads and how large a file one QEMU may have.
+"""Computes the limits of one QEMU: memory, threads and file size.
 
-The limits protect the host from a QEMU that a guest has taken over. They are far above what a guest needs, because a
-QEMU that reaches its limit for memory is killed. The host's cache counts as its memory, but is freed first.
+The limits protect the host from a QEMU that a guest has compromised. They are far above what a guest needs, because a
+QEMU that reaches its memory limit is killed. The page cache counts towards that limit, but is freed first.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits
 
 
 def read_size(image: Image) -> int:
-    """Return the bytes that a guest sees of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
+    """Return an image's virtual size in bytes. Source: QEMU's docs/interop/qcow2, "Header"."""
     if image.format != "qcow2":
         return -(-os.lseek(image.descriptors[0], 0, os.SEEK_END) // 512) * 512
     with mmap.mmap(-1, 4096) as header:  # aligned, as O_DIRECT requires

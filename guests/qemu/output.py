@@ -1,6 +1,6 @@
-"""Keeps the files with a QEMU's output small, also while the service is stopped.
+"""Limits the size of QEMU's log and console files, even while the service is stopped.
 
-QEMU gets pipes instead of these files. A small process copies from the pipes to the files, and ends with QEMU.
+QEMU writes to pipes instead of these files. A small process copies from the pipes to the files, and exits with QEMU.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from clusterd.host import kernel
 from clusterd.host.children import NOBODY
 
 KEPT = 64 << 10
-"""Bytes of a file that are kept when it is trimmed."""
+"""Number of bytes that are kept when a file is trimmed."""
 LIMIT = 16 * KEPT
-"""Bytes that a file may have."""
+"""Maximum size of a file, in bytes."""
 
 
 def relay_output(descriptors: Collection[int], lock: int) -> None:
@@ -44,7 +44,7 @@ def relay_output(descriptors: Collection[int], lock: int) -> None:
 
 
 def _trim(descriptor: int, room: int) -> None:
-    """Shorten a file to its end if it has no room for so many more bytes. Raises OSError."""
+    """Discard all but the end of a file if `room` more bytes would exceed LIMIT. Raises OSError."""
     if (size := os.fstat(descriptor).st_size) + room > LIMIT:
         end = os.pread(descriptor, KEPT, size - KEPT)
         os.ftruncate(descriptor, 0)
@@ -52,7 +52,7 @@ def _trim(descriptor: int, room: int) -> None:
 
 
 def trim_file(path: Path) -> None:
-    """Shorten a file that the service appends to, or a QEMU that version 0.3.0 has started."""
+    """Trim a file that no relay process limits: one written by the service, or by a QEMU that version 0.3.0 started."""
     with suppress(OSError):
         descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CLOEXEC)
         try:
@@ -62,7 +62,7 @@ def trim_file(path: Path) -> None:
 
 
 def _isolate(kept: set[int]) -> None:
-    """Close QEMU's disks and sockets, and get out of QEMU's reach."""
+    """Close QEMU's disks and sockets in the relay process, and prevent QEMU from tracing that process."""
     for number in {*map(int, os.listdir("/proc/self/fd"))} - kept:  # noqa: PTH208
         with suppress(OSError):  # that of the listing
             os.close(number)

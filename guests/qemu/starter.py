@@ -1,4 +1,4 @@
-"""Becomes QEMU within its limits, and shuts the guest down with its host. With systemd, it is clusterd-guest@.service.
+"""Executes QEMU with its limits applied, and shuts the guest down with its host. clusterd-guest@.service runs this.
 
 The unit has no access to disks or networks. Its standard input is a socket on which the service passes the command line
 and the open descriptors. So `systemctl start` alone cannot start a guest that belongs to another node.
@@ -21,7 +21,7 @@ from typing import NamedTuple, NoReturn
 from clusterd.host import kernel
 from guests.qemu.call_filter import install_filter
 from guests.qemu.output import relay_output
-from guests.qemu.places import Places, read_record
+from guests.qemu.paths import HostPaths, read_record
 
 _MAX_DESCRIPTORS = 253  # SCM_MAX_FD
 _QUIT_TIMEOUT = 20.0
@@ -31,12 +31,12 @@ _MAX_ANSWER = 64 << 10  # bytes, with the events before it
 class Launch(NamedTuple):
     """The command line, the open files and the limits of a QEMU.
 
-    descriptors: those that it inherits. They keep their numbers.
-    log:         the file for its messages.
-    console:     the one of `descriptors` that is the file for its console, if any.
-    lock:        stays open until these two files have all of its output.
-    limits:      setrlimit(2)'s number of a resource, and its limit.
-    lifeline:    the one of `descriptors` that reads a pipe, if any. QEMU is killed when the other end is closed.
+    descriptors: the descriptors that QEMU inherits, with the same numbers.
+    log:         the file for QEMU's messages.
+    console:     the file for the guest's console, if any; one of `descriptors`.
+    lock:        a locked file that stays open until all output has been written to the log and the console.
+    limits:      pairs of a resource (setrlimit(2)) and its limit.
+    lifeline:    the read end of a pipe, if any; one of `descriptors`. Closing the write end kills QEMU.
     """
 
     command: list[str]
@@ -49,7 +49,7 @@ class Launch(NamedTuple):
 
 
 def send_launch(connection: socket.socket, launch: Launch) -> None:
-    """Pass a launch to `become_qemu`."""
+    """Send the command line and the descriptors to the process that runs `become_qemu`."""
     numbers = [*launch.descriptors, launch.lock]
     socket.send_fds(connection, [b"\n"], [launch.log, *numbers])
     connection.sendall(json.dumps({**launch._asdict(), "numbers": numbers}).encode())
@@ -78,7 +78,7 @@ def become_qemu() -> NoReturn:
 
 
 def _restrict(limits: list[tuple[int, int]]) -> None:
-    """Apply the limits. QEMU inherits that Python ignores SIGXFSZ, so a write beyond the limit only fails."""
+    """Apply the limits. Python ignores SIGXFSZ and QEMU inherits this, so writing beyond the limit does not kill it."""
     for kind, wanted in limits:
         hard = resource.getrlimit(kind)[1]
         limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
@@ -91,12 +91,12 @@ def _restrict(limits: list[tuple[int, int]]) -> None:
     install_filter()
 
 
-def power_off(places: Places, name: str) -> None:
-    """Press a guest's power button, and end QEMU if the guest has not shut down after its time."""
-    process = places.process(name)
+def power_off(paths: HostPaths, name: str) -> None:
+    """Press a guest's power button, and stop QEMU if the guest has not shut down within its `down` timeout."""
+    process = paths.process(name)
     if process is None or process.is_paused():
         return
-    folder = places.run / name
+    folder = paths.run / name
     with suppress(OSError):  # QEMU has ended
         ended = kernel.open_process(process.pid)
         if _execute(folder, "query-status").get("running"):

@@ -33,7 +33,7 @@ def check_bridge(card: Card) -> int:
 
 
 def open_tap(name: str, card: Card) -> int:
-    """Create a tap device in the card's bridge, and return its descriptor. The device ends with its last descriptor.
+    """Create a tap device in the card's bridge, and return its descriptor. Closing it removes the device.
 
     name: may contain `%d`, for which the kernel chooses a number.
     Blocks for a moment. Raises the errors of `check_bridge`, Failed and OSError.

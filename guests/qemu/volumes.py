@@ -1,6 +1,6 @@
 """Creates, opens, renames and removes volumes on this host. All functions block: run them in threads.
 
-Every access goes through `check_allowed`, and every access to a file through `_pin_place`.
+Every access goes through `check_allowed`, and every access to a file through `_pin_directory`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from clusterd.host.pinning import name_of
 from guests.config.storage import Storage, Volume
 from guests.qemu import allowed
 from guests.qemu.folders import pin_file, pin_folder
-from guests.qemu.places import Places, sync_path
+from guests.qemu.paths import HostPaths, sync_path
 from guests.qemu.programs import run_program
 
 _QCOW2 = struct.Struct("!4sIQ44xI8xQ")  # magic, version, backing file, snapshots, incompatible features
@@ -29,7 +29,7 @@ _STATE = Storage("state", "dir", "")  # the service's own directory, which no st
 
 
 class Unavailable(Failed):
-    """A storage, a volume or a bridge is missing now. After a boot, it may only be late."""
+    """A storage, a volume or a bridge is missing. Shortly after a boot, it may still appear."""
 
 
 class Image(NamedTuple):
@@ -53,8 +53,8 @@ class Image(NamedTuple):
 class Volumes:
     """The volumes of this host. All methods raise Failed and OSError."""
 
-    def __init__(self, places: Places) -> None:
-        self._places = places
+    def __init__(self, paths: HostPaths) -> None:
+        self._paths = paths
 
     def path(self, volume: Volume) -> Path:
         """Return the path of a volume, for messages. It may lead through links, so it must not be opened."""
@@ -64,7 +64,7 @@ class Volumes:
         return _device_path(volume)
 
     def scratch(self, volume: Volume, suffix: str) -> Volume:
-        """Return a temporary qcow2 image for a part of a volume's data."""
+        """Return the volume of a temporary qcow2 image that holds changed blocks of `volume`. It is not created."""
         if volume.storage.kind == "dir":
             return replace(volume.variant(suffix), format="qcow2")
         return Volume(_STATE, f"{volume.storage.name}.{volume.name}.{suffix}", volume.owner, "qcow2")
@@ -72,11 +72,11 @@ class Volumes:
     def check_allowed(self, storage: Storage) -> str:
         """Return a storage's place. Raises ConfigRefused unless root allows it on this host."""
         if storage is _STATE:
-            return os.path.realpath(self._places.state)
-        if self._places.allowed is None:
-            return os.path.realpath(self._directory(storage)) if storage.kind == "dir" else storage.place
-        own = replace(storage, place=str(self._directory(storage))) if storage.kind == "dir" else storage
-        if (place := allowed.place_of(own)) not in allowed.read_allowed(self._places.allowed):
+            return os.path.realpath(self._paths.state)
+        if self._paths.allowed is None:
+            return os.path.realpath(self._directory(storage)) if storage.kind == "dir" else storage.location
+        own = replace(storage, location=str(self._directory(storage))) if storage.kind == "dir" else storage
+        if (place := allowed.place_of(own)) not in allowed.read_allowed(self._paths.allowed):
             host = os.uname().nodename
             text = f"storage {storage.name}: root has not allowed {place} on {host}"
             raise ConfigRefused(text, f"on {host}: {allowed.advise(place)}")
@@ -90,7 +90,7 @@ class Volumes:
         elif storage.mount and not os.path.ismount(storage.mount):
             raise Unavailable(f"storage {storage.name}: nothing is mounted at {storage.mount}", "add it to /etc/fstab")
         elif storage.shared and not self._directory(storage).is_dir():
-            raise Unavailable(f"storage {storage.name}: the directory {storage.place} does not exist")
+            raise Unavailable(f"storage {storage.name}: the directory {storage.location} does not exist")
 
     def exists(self, volume: Volume) -> bool:
         if volume.storage.kind != "dir":
@@ -102,12 +102,12 @@ class Volumes:
 
     def stat(self, volume: Volume) -> os.stat_result:
         """Return the attributes of a volume that is a file."""
-        with self._pin_place(volume) as path:
+        with self._pin_directory(volume) as path:
             return path.lstat()
 
     def free_space(self, volume: Volume) -> int:
-        """Return the bytes that are free for a file whose directory exists."""
-        with self._pin_place(volume) as path:
+        """Return the free bytes of a volume's file system. The volume's directory must exist."""
+        with self._pin_directory(volume) as path:
             return shutil.disk_usage(path.parent).free
 
     def create(self, volume: Volume, size: int) -> None:
@@ -116,14 +116,16 @@ class Volumes:
         if self.exists(volume):
             raise Conflict(f"the volume {volume} exists already", f"check and remove {self.path(volume)}")
         if storage.kind == "dir":
-            with self._pin_place(volume, create=True) as path:
+            with self._pin_directory(volume, create=True) as path:
                 _create_image(path, volume.format, size)
         elif storage.kind == "zfspool":
-            run_program("zfs", "create", "-s", "-V", size, f"{storage.place}/{name}")
+            run_program("zfs", "create", "-s", "-V", size, f"{storage.location}/{name}")
         elif storage.kind == "lvmthin":
-            run_program("lvm", "lvcreate", "-y", "-n", name, "-V", f"{size}b", "-T", f"{storage.place}/{storage.pool}")
+            run_program(
+                "lvm", "lvcreate", "-y", "-n", name, "-V", f"{size}b", "-T", f"{storage.location}/{storage.pool}"
+            )
         else:
-            run_program("lvm", "lvcreate", "-y", "-n", name, "-L", f"{size}b", storage.place)
+            run_program("lvm", "lvcreate", "-y", "-n", name, "-L", f"{size}b", storage.location)
 
     def remove(self, volume: Volume) -> None:
         """Remove a volume, if it exists."""
@@ -131,7 +133,7 @@ class Volumes:
         if not self.exists(volume):
             return
         if storage.kind == "dir":
-            with self._pin_place(volume) as path:
+            with self._pin_directory(volume) as path:
                 path.unlink()
                 sync_path(path.parent)
             if storage is not _STATE:
@@ -139,9 +141,9 @@ class Volumes:
                 with suppress(OSError), pin_folder(folder.parent) as above:  # the guest has other volumes
                     (above / folder.name).rmdir()
         elif storage.kind == "zfspool":
-            run_program("zfs", "destroy", f"{storage.place}/{volume.name}")
+            run_program("zfs", "destroy", f"{storage.location}/{volume.name}")
         else:
-            run_program("lvm", "lvremove", "-y", f"{storage.place}/{volume.name}")
+            run_program("lvm", "lvremove", "-y", f"{storage.location}/{volume.name}")
 
     def rename(self, volume: Volume, to: Volume) -> None:
         """Rename a volume within its directory or group. Raises Conflict if the new name exists."""
@@ -149,13 +151,13 @@ class Volumes:
         if self.exists(to):
             raise Conflict(f"the volume {to} exists already", f"check and remove {self.path(to)}")
         if storage.kind == "dir":
-            with self._pin_place(volume) as path:
+            with self._pin_directory(volume) as path:
                 path.rename(path.with_name(Path(to.name).name))
                 sync_path(path.parent)
         elif storage.kind == "zfspool":
-            run_program("zfs", "rename", f"{storage.place}/{volume.name}", f"{storage.place}/{to.name}")
+            run_program("zfs", "rename", f"{storage.location}/{volume.name}", f"{storage.location}/{to.name}")
         else:
-            run_program("lvm", "lvrename", storage.place, volume.name, to.name)
+            run_program("lvm", "lvrename", storage.location, volume.name, to.name)
 
     def activate(self, volume: Volume) -> Path:
         """Make a volume accessible and return its `path`. Raises Unavailable if it does not exist."""
@@ -165,20 +167,20 @@ class Volumes:
         if storage.kind == "zfspool":
             run_program("udevadm", "settle")  # udev creates the path of a new volume
         elif storage.kind != "dir":
-            run_program("lvm", "lvchange", "-ay", "-K", f"{storage.place}/{volume.name}")
+            run_program("lvm", "lvchange", "-ay", "-K", f"{storage.location}/{volume.name}")
             if storage.shared:  # another node may have resized it
-                run_program("lvm", "lvchange", "--refresh", f"{storage.place}/{volume.name}")
+                run_program("lvm", "lvchange", "--refresh", f"{storage.location}/{volume.name}")
         return self.path(volume)
 
     @contextmanager
     def pin(self, volume: Volume) -> Iterator[Path]:
-        """Yield a name under which this process and its children reach a volume, and no other file.
+        """Yield a path to a volume that stays valid even if its file is replaced. Child processes can use it too.
 
-        Raises ConfigRefused for an image that needs another file. Unless a qcow2 image `is_private`, others could add
-        such a reference at any time.
+        Raises ConfigRefused for an image with a backing or data file. Unless a qcow2 image `is_private`, another user
+        could add one at any time after this check.
         """
         self.activate(volume)
-        with self._pin_place(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:
+        with self._pin_directory(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:
             if volume.format == "qcow2" and read_header(pinned).needs_other_file:
                 text = f"the volume {volume} refers to another file"
                 raise ConfigRefused(text, "merge both with `qemu-img convert`")
@@ -206,20 +208,20 @@ class Volumes:
         return Image(tuple(opened), volume.format, volume.storage.kind != "dir", direct)
 
     def identify(self, volume: Volume) -> str:
-        """Return a name that is the same on two hosts if they see the same volume; "" if it does not exist."""
+        """Return an id that two hosts share only if they access the same volume, or "" if it does not exist."""
         if volume.storage.kind == "zfspool" or not self.exists(volume):  # no two hosts can import a pool
             return ""
         if volume.storage.kind == "dir":
             return str(self.stat(volume).st_ino)
         return run_program(
-            "lvm", "lvs", "--noheadings", "-o", "lv_uuid", f"{volume.storage.place}/{volume.name}"
+            "lvm", "lvs", "--noheadings", "-o", "lv_uuid", f"{volume.storage.location}/{volume.name}"
         ).strip()
 
     def has_snapshots(self, volume: Volume) -> bool:
-        """Return True if a volume has snapshots, which a copy of its content would lack."""
+        """Return True if a volume has snapshots. Copying the volume would lose them."""
         if volume.storage.kind == "zfspool":
             self.check_allowed(volume.storage)
-            dataset = f"{volume.storage.place}/{volume.name}"
+            dataset = f"{volume.storage.location}/{volume.name}"
             return bool(run_program("zfs", "list", "-H", "-t", "snapshot", "-o", "name", dataset).strip())
         if volume.format != "qcow2":
             return False
@@ -227,8 +229,8 @@ class Volumes:
             return bool(read_header(pinned).snapshots)
 
     @contextmanager
-    def _pin_place(self, volume: Volume, *, create: bool = False) -> Iterator[Path]:
-        """Yield a path to a volume of which only the last part can be a link. create: also its directory."""
+    def _pin_directory(self, volume: Volume, *, create: bool = False) -> Iterator[Path]:
+        """Pin a volume's directory, and yield the volume's path in it. create: create a missing directory."""
         place = self.check_allowed(volume.storage)
         if volume.storage.kind != "dir":
             yield _device_path(volume)
@@ -240,17 +242,17 @@ class Volumes:
     def _directory(self, storage: Storage) -> Path:
         """Return a storage's directory. Each node of a lab has its own below the lab, unless the storage is shared."""
         if storage is _STATE:
-            return self._places.state
-        lab = self._places.lab
-        return lab / "guests/storage" / storage.name if lab and not storage.shared else Path(storage.place)
+            return self._paths.state
+        lab = self._paths.lab
+        return lab / "guests/storage" / storage.name if lab and not storage.shared else Path(storage.location)
 
     def _list_devices(self, storage: Storage) -> list[str]:
         self.check_allowed(storage)
         try:
             if storage.kind == "zfspool":
-                listed = run_program("zfs", "list", "-H", "-d", "1", "-o", "name", "-t", "volume", storage.place)
+                listed = run_program("zfs", "list", "-H", "-d", "1", "-o", "name", "-t", "volume", storage.location)
                 return [name.rpartition("/")[2] for name in listed.splitlines()]
-            return run_program("lvm", "lvs", "--noheadings", "-o", "lv_name", storage.place).split()
+            return run_program("lvm", "lvs", "--noheadings", "-o", "lv_name", storage.location).split()
         except Failed as error:
             raise Unavailable(f"storage {storage.name}: {error.message}", error.hint) from None
 
@@ -261,13 +263,13 @@ def _inner_path(volume: Volume) -> Path:
 
 
 def _device_path(volume: Volume) -> Path:
-    return Path("/dev/zvol" if volume.storage.kind == "zfspool" else "/dev", volume.storage.place, volume.name)
+    return Path("/dev/zvol" if volume.storage.kind == "zfspool" else "/dev", volume.storage.location, volume.name)
 
 
 def _create_image(path: Path, image_format: str, size: int) -> None:
     """Create an empty image that only this user can read, and wait until it is on disk.
 
-    qemu-img reads a new qcow2 header back, so it writes that to memory, where nobody can replace it.
+    qemu-img reads a new qcow2 header back. So the image is built in memory, where nobody can replace that header.
     """
     with (
         open(os.memfd_create("image"), "rb") as draft,  # noqa: PTH123
@@ -286,7 +288,7 @@ def _create_image(path: Path, image_format: str, size: int) -> None:
 
 
 class Header(NamedTuple):
-    """The facts of a qcow2 image. needs_other_file: it has a backing file, or keeps its data in another file."""
+    """The relevant fields of a qcow2 header. needs_other_file: the image has a backing file or a data file."""
 
     needs_other_file: bool = False
     snapshots: int = 0

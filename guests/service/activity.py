@@ -1,4 +1,4 @@
-"""Tracks an operation on one guest: who has asked for it, how far it is, and whether it should be aborted."""
+"""Tracks an operation on one guest: its caller, its progress, and whether it should be aborted."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ _PROGRESS_INTERVAL, _CHECK_INTERVAL = 1.0, 0.2  # seconds
 
 
 class Busy(Conflict):
-    """Another operation has the guest. Other nodes recognize this error by its detail `busy`."""
+    """Another operation is running on the guest. Other nodes recognize this error by its detail `busy`."""
 
 
 class Aborted(Failed):
-    """The operation was ended by its caller, or for a more important one."""
+    """The operation was aborted by its caller, or by an operation with a higher rank."""
 
 
 class Rank(IntEnum):
-    """Decides between two operations on one guest: the higher one aborts the lower one, and an equal one is refused."""
+    """The priority of an operation. It aborts a running one with a lower rank, and is refused otherwise."""
 
     BACKGROUND = 0
     NORMAL = 1
@@ -33,7 +33,7 @@ class Rank(IntEnum):
 
 
 class Caller(NamedTuple):
-    """The origin of an operation. Without a call, the service acts by itself. user: for the cluster log."""
+    """The origin of an operation. call: None if the service has started it itself. user: for the cluster log."""
 
     call: Call | None = None
     user: str = ""
@@ -75,7 +75,7 @@ class Activity:
         return bool(self.aborted) or (self.caller.call is not None and self.caller.call.cancelled)
 
     def check(self) -> None:
-        """Raise Aborted if the operation should end. Called wherever it safely can."""
+        """Raise Aborted if the operation should end. Call this at every point at which aborting is safe."""
         if self.is_ending:
             raise Aborted(f"aborted: {self.aborted}" if self.aborted else "aborted on request")
 
@@ -96,7 +96,7 @@ class Activity:
         await self.caller.send("warning", text)
 
     async def progress(self, text: str) -> None:
-        """Report how far the present step is, at most once per second."""
+        """Report the progress of the current step, at most once per second."""
         if time.monotonic() >= self._next_progress:
             self._next_progress = time.monotonic() + _PROGRESS_INTERVAL
             self.detail = text
@@ -104,7 +104,7 @@ class Activity:
             await self.caller.send("progress", text)
 
     def on_doubt(self) -> None:
-        """Show that the guest must stay paused until the cluster knows who owns it."""
+        """Report that the guest stays paused until a majority decides which node owns it."""
         if self.state != "undecided":
             self.state, self.detail = "undecided", "paused until more than half of all votes are present"
             self.on_change()

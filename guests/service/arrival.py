@@ -1,10 +1,10 @@
-"""The target's side of a migration.
+"""Receives a migrating guest.
 
-The target commits as soon as it has everything, without another message from the source. So a guest survives with its
-memory even if the source node dies at that moment.
+The target takes ownership as soon as it has all data, without waiting for another message from the source. So the guest
+keeps running even if the source node fails at that moment.
 
-Before it creates anything, the target writes a record. After a crash, the record tells it which attempt to decide, and
-which volumes to remove if the guest has not become its own.
+The target writes a record before it creates anything. After a crash, it uses the record to find the outcome of the
+migration, and to remove the new volumes if the migration has failed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from guests.config.syntax import require_match
 from guests.qemu.instance import Instance
 from guests.qemu.launcher import check_hardware
 from guests.qemu.monitor import QemuGone
-from guests.qemu.places import read_record, remove_record, write_record
+from guests.qemu.paths import read_record, remove_record, write_record
 from guests.qemu.tap import check_bridge
 from guests.service import channels, memory_transfer
 from guests.service.activity import Activity, Caller
@@ -41,12 +41,12 @@ KIND = "arrival"
 
 
 class Arrival(NamedTuple):
-    """The record of an attempt to get a guest.
+    """The on-disk record of a migration or takeover that brings a guest to this node.
 
-    node, revision: the guest's owner and the revision on which the attempt depends.
+    node, revision: the guest's previous owner, and the revision of its file that the attempt expects.
     created:        the volumes that the attempt creates.
-    is_takeover:    the owner is absent, so it does not take part in the decision.
-    uses_copy:      if it succeeds, this node's copy becomes the guest's disks.
+    is_takeover:    the owner is offline, so it does not compete for the guest.
+    uses_copy:      on success, this node's copy becomes the guest's disks.
     """
 
     node: str
@@ -56,13 +56,13 @@ class Arrival(NamedTuple):
     uses_copy: bool = False
 
     def save(self, host: Host, vmid: int) -> None:
-        """Write the record to disk, and forget what is known of the guest's earlier stay on this node. Blocks."""
-        remove_record(host.places.record(vmid, "unchanged"))
-        write_record(host.places.record(vmid, KIND), self, durable=True)
+        """Write the record to disk, and remove the `unchanged` record from the guest's last time here. Blocks."""
+        remove_record(host.paths.record(vmid, "unchanged"))
+        write_record(host.paths.record(vmid, KIND), self, durable=True)
 
 
 async def check_arrival(host: Host, _: Caller, offer: Offer, processor: Processor | None) -> Answer:
-    """Check that a guest can move here. The answer has this node's address for it."""
+    """Check that a guest can migrate to this node, and return the address at which it would be received."""
     return {"address": (await _check(host, offer, processor)).address}
 
 
@@ -76,7 +76,7 @@ async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor 
     guest = offer.guest
     what = f"it is arriving from {guest.node}"
     async with host.occupy(guest.vmid, what, caller, state="arriving", peer=guest.node) as activity:
-        await require_no_trace(host, guest.vmid)
+        await require_cleaned_up(host, guest.vmid)
         await _Reception(host, activity, caller.call, offer, await _check(host, offer, processor)).run(generation)
     return {}
 
@@ -92,9 +92,9 @@ class _Checked(NamedTuple):
     patience: int
 
 
-async def require_no_trace(host: Host, vmid: int) -> None:
-    """Raise Conflict if this node has not finished with an earlier stay or arrival of a guest."""
-    if host.running(vmid) or host.places.record(vmid, KIND).exists():
+async def require_cleaned_up(host: Host, vmid: int) -> None:
+    """Raise Conflict if a QEMU or an arrival record of this guest still exists on this node."""
+    if host.running(vmid) or host.paths.record(vmid, KIND).exists():
         name = (await tree.require_node(host.cluster))["name"]
         raise Conflict(f"{name} is still cleaning up after guest {vmid}", "try again in a moment")
 
@@ -141,7 +141,7 @@ async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Chec
 
 
 class _Reception:
-    """One arrival, after its checks."""
+    """Receives one guest that has passed the checks."""
 
     def __init__(self, host: Host, activity: Activity, source: Call, offer: Offer, checked: _Checked) -> None:
         self._host, self._activity, self._source, self._offer, self._checked = host, activity, source, offer, checked
@@ -167,12 +167,12 @@ class _Reception:
         if instance is not None:
             await instance.resume(announce=True)  # after an error, the record remains, and the supervisor tries again
         await self._source.send("running")
-        await asyncio.to_thread(remove_record, host.places.record(self._vmid, KIND))  # before the source removes disks
+        await asyncio.to_thread(remove_record, host.paths.record(self._vmid, KIND))  # before the source removes disks
         host.note(self._vmid, f"has arrived from {guest.node}")
-        await self._tidy(instance)
+        await self._clean_up(instance)
 
     async def _receive(self, warnings: list[str]) -> None:
-        """Start QEMU, and wait until it has everything."""
+        """Start QEMU, and wait until it has received the disks and the memory."""
         offer, checked = self._offer, self._checked
         ports = {}
         with ExitStack() as opened:
@@ -217,7 +217,7 @@ class _Reception:
             raise Failed(f"lost contact with {self._offer.guest.node}")
 
     async def _wait_for_memory(self, instance: Instance) -> None:
-        """Wait until QEMU has everything. If the source is lost, its last bytes may still be on their way."""
+        """Wait until QEMU has received all memory. If the source disconnects, allow time for data in transit."""
         loop, deadline = asyncio.get_running_loop(), None
         while True:
             with suppress(TimeoutError):  # a QEMU that hangs must not delay the checks
@@ -227,7 +227,7 @@ class _Reception:
                     self._check_source()  # no memory has arrived yet
             self._activity.check()
             if self._source.lost:
-                deadline = deadline or loop.time() + channels.SILENCE
+                deadline = deadline or loop.time() + channels.CONNECTION_TIMEOUT
                 if loop.time() > deadline:
                     self._check_source()
             await instance.wait_change()
@@ -242,8 +242,8 @@ class _Reception:
         if not self._checked.online:
             await instance.quit()
 
-    async def _tidy(self, instance: Instance | None) -> None:
-        """Remove the key, and this node's copy of the disks. The guest has arrived even if that fails."""
+    async def _clean_up(self, instance: Instance | None) -> None:
+        """Remove the transfer's key and this node's old copy of the disks. A failure here is only logged."""
         try:
             if instance is not None:
                 await clean_up(instance)
@@ -253,9 +253,9 @@ class _Reception:
 
 
 async def commit(host: Host, activity: Activity, guest: Guest, instance: Instance | None) -> bool:
-    """Move a guest's file to this node. Return True if this node owns the guest.
+    """Move a guest's file to this node. Return True if this node owns the guest afterwards.
 
-    instance: the QEMU that has received its memory. If that ends first, the attempt is voided, so the source continues.
+    instance: the QEMU that has received its memory. If it exits first, the migration is rolled back.
     """
 
     async def plan() -> Change:
@@ -267,18 +267,18 @@ async def commit(host: Host, activity: Activity, guest: Guest, instance: Instanc
 
 
 async def abandon(host: Host, vmid: int, instance: Instance | None, record: Arrival) -> None:
-    """Remove what an attempt has created. It must be certain that the attempt cannot succeed."""
+    """Kill the QEMU and remove the volumes of a failed arrival. Call this only if it can no longer succeed."""
     if instance is not None:
         await instance.kill()
     storages = await host.read_storages()
     for name in record.created:
         await asyncio.to_thread(host.volumes.remove, storages.volume(name))
-    await asyncio.to_thread(remove_record, host.places.record(vmid, KIND))
+    await asyncio.to_thread(remove_record, host.paths.record(vmid, KIND))
 
 
 async def finish_arrival(host: Host, activity: Activity) -> None:
-    """Decide an attempt that was interrupted, for example by a crash of the service or of the host."""
-    vmid, path = activity.vmid, host.places.record(activity.vmid, KIND)
+    """Complete or roll back an arrival that was interrupted, for example by a crash of the service or the host."""
+    vmid, path = activity.vmid, host.paths.record(activity.vmid, KIND)
     record, instance = Arrival(*read_record(path)), host.running(vmid)
     guest, activity.peer = Guest(vmid, record.node, record.revision), record.node
     status = ""
@@ -288,7 +288,7 @@ async def finish_arrival(host: Host, activity: Activity) -> None:
         except QemuGone:
             if instance.process.exists():
                 raise
-    if status == "paused":  # it has everything
+    if status == "paused":  # QEMU has received all data
         is_own = await commit(host, activity, guest, instance)
     else:
         is_own = await tree.void(host.cluster, guest, activity.on_doubt, contested=not record.is_takeover)

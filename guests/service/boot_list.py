@@ -1,4 +1,4 @@
-"""Stores which guests are still to be started after this boot, so that a restart of the service starts none again."""
+"""Stores which guests have yet to start after this boot, so that restarting the service does not start them twice."""
 
 from __future__ import annotations
 
@@ -6,27 +6,27 @@ import os
 from pathlib import Path
 
 from clusterd.host.process_stat import start_time
-from guests.qemu.places import Places, read_record, write_record
+from guests.qemu.paths import HostPaths, read_record, write_record
 
 
-def read_boot_list(places: Places) -> list[int] | None:
+def read_boot_list(paths: HostPaths) -> list[int] | None:
     """Return the guests in their order, or None if the list has not been made since this boot."""
-    record = read_record(places.run / "boot")
-    return list(record["guests"]) if record and record["boot"] == _boot_id(places) else None
+    record = read_record(paths.run / "boot")
+    return list(record["guests"]) if record and record["boot"] == _boot_id(paths) else None
 
 
-def write_boot_list(places: Places, guests: list[int]) -> None:
-    write_record(places.run / "boot", {"boot": _boot_id(places), "guests": guests})
+def write_boot_list(paths: HostPaths, guests: list[int]) -> None:
+    write_record(paths.run / "boot", {"boot": _boot_id(paths), "guests": guests})
 
 
-def cross_off(places: Places, vmid: int) -> None:
-    """Remove a guest that has been started, stopped or moved."""
-    if vmid in (guests := read_boot_list(places) or []):
-        write_boot_list(places, [one for one in guests if one != vmid])
+def remove_from_list(paths: HostPaths, vmid: int) -> None:
+    """Remove a guest from the list, because it has been started, stopped or moved."""
+    if vmid in (guests := read_boot_list(paths) or []):
+        write_boot_list(paths, [one for one in guests if one != vmid])
 
 
-def _boot_id(places: Places) -> str:
-    """Return a name for this boot. A lab's node boots with the process group that its keeper creates."""
-    if places.in_lab:
+def _boot_id(paths: HostPaths) -> str:
+    """Return the id of this boot. In a lab, each start of a node counts as a boot; its process group identifies it."""
+    if paths.in_lab:
         return f"{os.getpgid(0)} {start_time(os.getpgid(0))}"
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

@@ -1,8 +1,8 @@
 """Tracks the blocks that a guest has changed since each copy of its disks, with QEMU's dirty bitmaps.
 
-A bitmap is named after the node that has the copy, and after the copy's generation. It is valid exactly while that node
-has this generation. A qcow2 image stores its bitmaps; those of other volumes end with their QEMU.
-Source: QEMU's docs/interop/bitmaps.rst.
+A bitmap's name contains the node that has the copy, and the copy's generation. The bitmap is valid only while that node
+has this generation. qcow2 images store their bitmaps; those of other volumes are lost when QEMU exits. Source: QEMU's
+docs/interop/bitmaps.rst.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ async def start_tracking(instance: Instance, keys: Collection[str], node: int, g
 
 
 async def read_changes(instance: Instance, keys: Collection[str], node: int) -> dict[str, dict[str, int]]:
-    """Return the changed bytes by disk, for each generation of a node's copy since which all were tracked."""
+    """Return generation -> disk -> bytes changed since that generation of a node's copy.
+
+    A generation is included only if every disk has a valid bitmap for it.
+    """
     nodes, prefix = await read_nodes(instance), bitmap_name(node, "")
     found: dict[str, dict[str, int]] = {}
     for key in keys:

@@ -1,12 +1,11 @@
 """Opens the TCP connections over which two QEMUs exchange disks and memory. QEMU only receives the open sockets.
 
-The source binds its ports first, and names them in its offer. On each port of the target, the kernel drops all packets
-that do not come from these, so neither the service nor QEMU ever sees another connection. A source of version 0.3.0
-names only its address.
+The source binds its ports first, and lists them in its offer. The target's kernel drops all packets from other ports,
+so neither the service nor QEMU ever sees another connection. A source of version 0.3.0 sends only its address.
 
-Both QEMUs authenticate and encrypt with TLS and a key that is made for one transfer, and travels through the cluster's
-encrypted links. A connection for memory starts with a token that is derived from the key, so that no other host can
-feed the target even if the migration is insecure.
+Both QEMUs authenticate and encrypt with TLS. The key is generated for each transfer, and sent over the cluster's
+encrypted links. A connection for memory starts with a token derived from that key. So no other host can send memory to
+the target, even if the migration is not encrypted.
 """
 
 from __future__ import annotations
@@ -33,8 +32,8 @@ if TYPE_CHECKING:
 
 PORTS = range(60000, 60051)
 """The TCP ports on which a target listens; the same as in Proxmox VE."""
-SILENCE = 5.0
-"""Seconds after which a connection without answers fails."""
+CONNECTION_TIMEOUT = 5.0
+"""Seconds after which a connection fails if the other side does not respond."""
 KEY_BYTES = 32
 TLS = "tls"
 """The id of QEMU's object with the key."""
@@ -45,7 +44,7 @@ async def own_address(host: Host, me: Node, network: str) -> str:
     """Return this node's address in a network, or on the cluster's first link if `network` is "". Raises Failed."""
     if not network:
         return parse_ip(me["addresses"][0]) or await _bound_address(host, me)
-    if host.places.in_lab:
+    if host.paths.in_lab:
         found = interfaces.decode_published((await host.cluster.value(interfaces.ADDRESSES))["data"])
     else:
         found = interfaces.list_addresses()
@@ -71,14 +70,14 @@ async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
 def listen(address: str, source: str, source_ports: Collection[int]) -> socket.socket:
     """Listen on the first free port, only for the source. Raises Failed.
 
-    Connections fail within SILENCE if the source disappears. source_ports: empty if they are unknown.
+    Connections fail within CONNECTION_TIMEOUT if the source disappears. source_ports: empty if they are unknown.
     """
     for port in PORTS:
-        listener, place = _new_socket(address, port)
+        listener, endpoint = _new_socket(address, port)
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             accept_only(listener, source, source_ports)
-            listener.bind(place)
+            listener.bind(endpoint)
             listener.listen()
             return listener
         except OSError as error:
@@ -100,9 +99,9 @@ def ports_of(reserved: list[socket.socket]) -> list[int]:
 
 
 def _bind(address: str) -> socket.socket:
-    made, place = _new_socket(address, 0)
+    made, endpoint = _new_socket(address, 0)
     try:
-        made.bind(place)
+        made.bind(endpoint)
     except OSError as error:
         made.close()
         raise Failed(f"cannot connect from {address}: {error.strerror}") from None
@@ -110,10 +109,10 @@ def _bind(address: str) -> socket.socket:
 
 
 async def connect(connection: socket.socket, address: str, port: int, key: bytes | None = None) -> None:
-    """Connect a reserved socket. key: given for memory. Raises Failed."""
+    """Connect a reserved socket. key: for a memory connection, the key of its token. Raises Failed."""
     loop, source = asyncio.get_running_loop(), connection.getsockname()[0]
     try:
-        await asyncio.wait_for(loop.sock_connect(connection, _resolve(address, port)[1]), SILENCE)
+        await asyncio.wait_for(loop.sock_connect(connection, _resolve(address, port)[1]), CONNECTION_TIMEOUT)
         await loop.sock_sendall(connection, _token(key) if key else b"")
     except OSError as error:
         reason = errno.errorcode.get(error.errno or errno.ETIMEDOUT)
@@ -122,7 +121,7 @@ async def connect(connection: socket.socket, address: str, port: int, key: bytes
 
 
 async def accept_memory(listener: socket.socket, key: bytes, check: Callable[[], None]) -> socket.socket:
-    """Return the first connection that starts with the token. Others are closed, and none is waited for.
+    """Return the first connection that sends the token. Close the others; a silent one does not cause a delay.
 
     check: called regularly; raises an error to end the wait.
     """
@@ -162,19 +161,21 @@ def _token(key: bytes) -> bytes:
 
 
 def _resolve(address: str, port: int) -> tuple[int, tuple[object, ...]]:
-    family, _, _, _, place = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
-    return family, place
+    family, _, _, _, endpoint = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[
+        0
+    ]
+    return family, endpoint
 
 
 def _new_socket(address: str, port: int) -> tuple[socket.socket, tuple[object, ...]]:
-    family, place = _resolve(address, port)
+    family, endpoint = _resolve(address, port)
     made = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in (
         (socket.TCP_NODELAY, 1),
         (socket.TCP_KEEPIDLE, 2),
         (socket.TCP_KEEPINTVL, 1),
-        (socket.TCP_USER_TIMEOUT, int(SILENCE * 1000)),  # also ends the keepalive probes
+        (socket.TCP_USER_TIMEOUT, int(CONNECTION_TIMEOUT * 1000)),  # also ends the keepalive probes
     ):
         made.setsockopt(socket.IPPROTO_TCP, option, value)
-    return made, place
+    return made, endpoint

@@ -18,7 +18,7 @@ from guests.cluster.tree import Guest
 from guests.config.guest_file import read_keys
 from guests.config.syntax import parse_number
 from guests.qemu.volumes import Unavailable
-from guests.service.boot_list import cross_off, read_boot_list, write_boot_list
+from guests.service.boot_list import read_boot_list, remove_from_list, write_boot_list
 from guests.service.host import Host, as_client_error
 from guests.service.power import start_guest
 
@@ -31,10 +31,10 @@ _WITHOUT_CLUSTER = (NoDaemon, NoQuorum, OutcomeUnknown, Timeout)
 
 async def start_after_boot(host: Host) -> None:
     """Start the guests that have not been started since this boot."""
-    if read_boot_list(host.places) == []:
+    if read_boot_list(host.paths) == []:
         return
     guests = await _wait_for_quorum(host)
-    for vmid in read_boot_list(host.places) or []:
+    for vmid in read_boot_list(host.paths) or []:
         if await _attempt(host, vmid, last=False):
             await asyncio.sleep(startup_of(guests[vmid]).up if vmid in guests else 0)
         else:
@@ -42,7 +42,7 @@ async def start_after_boot(host: Host) -> None:
 
 
 async def _wait_for_quorum(host: Host) -> dict[int, Guest]:
-    """Wait for quorum, make the list if there is none, and return this node's guests."""
+    """Wait for quorum, create the boot list if it does not exist, and return this node's guests."""
     host.log.info("boot: waiting for quorum")
     while True:
         with suppress(ClientError):
@@ -51,7 +51,7 @@ async def _wait_for_quorum(host: Host) -> dict[int, Guest]:
             status = await host.cluster.status()
             if status["cluster"].get("standalone"):
                 host.log.warning("boot: starting no guests: this host has left its cluster, where they may be running")
-                write_boot_list(host.places, [])
+                write_boot_list(host.paths, [])
                 return {}
             if "Forced" not in status["quorum"]["flags"]:  # in local mode, the guests may run elsewhere too
                 return await _make_list(host)
@@ -62,7 +62,7 @@ async def _make_list(host: Host) -> dict[int, Guest]:
     me = (await tree.require_node(host.cluster))["name"]
     owners = {vmid: node for vmid, node in (await tree.read_owners(host.cluster)).items() if node == me}
     guests = {guest.vmid: guest for guest in await tree.read_guests(host.cluster, owners)}
-    if read_boot_list(host.places) is not None:
+    if read_boot_list(host.paths) is not None:
         return guests
     protections, own = (
         await tree.read_protections(host.cluster),
@@ -70,7 +70,7 @@ async def _make_list(host: Host) -> dict[int, Guest]:
     )
     held = await tree.read_held(host.cluster)
     wanted = choose_guests((guest for vmid, guest in guests.items() if vmid not in held), protections)
-    write_boot_list(host.places, [guest.vmid for guest in wanted])
+    write_boot_list(host.paths, [guest.vmid for guest in wanted])
     host.log.info(f"boot: got quorum; guests to start: {', '.join(str(one.vmid) for one in wanted) or 'none'}")
     with suppress(ValueError):
         await asyncio.sleep(parse_number(read_keys(own.text).get("startall-onboot-delay", "0"), 0, 300))
@@ -78,8 +78,8 @@ async def _make_list(host: Host) -> dict[int, Guest]:
 
 
 async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
-    """Start a guest if it is still wanted here. Return False if the start should be retried."""
-    while vmid in (read_boot_list(host.places) or []):
+    """Start a guest if it is still on the boot list and on this node. Return False if the start should be retried."""
+    while vmid in (read_boot_list(host.paths) or []):
         try:
             guest = await tree.find_guest(host.cluster, vmid)
             if guest is not None and guest.node == (await tree.require_node(host.cluster))["name"]:
@@ -99,7 +99,7 @@ async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
             )
             if again:
                 return False
-        cross_off(host.places, vmid)
+        remove_from_list(host.paths, vmid)
     return True
 
 

@@ -1,6 +1,6 @@
 """Relays a guest's first serial port, and reads its log, for a command on any node.
 
-Output comes from the file to which it is copied, so none is lost before a user attaches or while the guest moves.
+Output is read from the console's file, so nothing is lost before a user attaches or while the guest migrates.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ _MAX_INPUT = 64 << 10
 
 
 async def console(host: Host, caller: Caller, vmid: int, backlog: int) -> Answer:
-    """Send the guest's output and pass it the caller's input, until either ends.
+    """Relay the console's output and the caller's input, until the guest stops or the caller disconnects.
 
-    backlog: the bytes of earlier output to send first.
+    backlog: the number of bytes of earlier output to send first.
     """
     call, instance = caller.call, host.running(vmid)
     assert call is not None
@@ -40,7 +40,7 @@ async def console(host: Host, caller: Caller, vmid: int, backlog: int) -> Answer
         raise Conflict(f"guest {vmid} has no serial port", "add `serial0: socket` to its file, and restart it")
     await call.send("attached")
     port = instance.folder / f"serial{serials[0]}"
-    with host.places.console(vmid).open("rb", buffering=0) as output:
+    with host.paths.console(vmid).open("rb", buffering=0) as output:
         output.seek(max(0, _size(output) - max(0, backlog)))
         await _relay(call, instance, output, port)
     return {}
@@ -74,7 +74,7 @@ async def _relay(call: Call, instance: Instance, output: BinaryIO, port: Path) -
 
 async def read_log(host: Host, _: Caller, vmid: int, lines: int) -> Answer:
     """Return the last lines of a guest's log on this node."""
-    return {"lines": _read_end(host.places.log(vmid)).decode(errors="replace").splitlines()[-max(1, lines) :]}
+    return {"lines": _read_end(host.paths.log(vmid)).decode(errors="replace").splitlines()[-max(1, lines) :]}
 
 
 def _read_end(path: Path) -> bytes:

@@ -1,8 +1,8 @@
-"""Keeps this node's copies of other nodes' local disks. All methods that touch volumes block.
+"""Stores this node's copies of other nodes' local disks. All methods that access volumes block.
 
-A copy always shows all disks of its guest at one moment, even if a node fails during an update. New data first goes to
-`VOLUME.new` (a whole disk) or `VOLUME.delta` (changed blocks). When all of it is on disk, the record names the step
-that applies it to `VOLUME.copy`. That step can be repeated after a crash, and it precedes every other use of the copy.
+A copy is always a consistent snapshot of all disks of its guest, even if a node fails during an update. New data is
+first written to `VOLUME.new` (a full disk) or `VOLUME.delta` (changed blocks). Once all of it is on disk, the record
+stores the step that applies it to `VOLUME.copy`. That step is idempotent, and is completed before the copy is used.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ from guests.config.storage import Storages, Volume
 from guests.qemu.folders import is_private
 from guests.qemu.images import ImageFile, merge_image
 from guests.qemu.launcher import Launcher
-from guests.qemu.places import Places, read_record, remove_record, write_record
+from guests.qemu.paths import HostPaths, read_record, remove_record, write_record
 from guests.qemu.volumes import Volumes
 
 _KIND = "copy"
 
 
 class Copy(NamedTuple):
-    """The record of a copy.
+    """The on-disk record of a copy.
 
-    generation: a random name of this state of the disks. The source tracks its changes since then under that name.
-    time:       the moment that the copy shows, in Unix seconds.
+    generation: a random id of this state of the disks. The source tracks later changes under this id.
+    time:       Unix time of the snapshot.
     identity:   the guest's UUID, which distinguishes it from an earlier guest with the same number.
     sizes:      volume -> bytes.
-    step:       what remains to be done with the new data.
+    step:       how the received data must still be applied; "" if it has been.
     """
 
     generation: str
@@ -42,11 +42,11 @@ class Copy(NamedTuple):
 class Copies:
     """The copies on this host. Methods raise ClientError and OSError."""
 
-    def __init__(self, places: Places, volumes: Volumes) -> None:
-        self._places = places
+    def __init__(self, paths: HostPaths, volumes: Volumes) -> None:
+        self._paths = paths
         self._volumes = volumes
-        self._launcher = Launcher(places, volumes, lambda: None)
-        records = {vmid: read_record(places.record(vmid, _KIND)) for vmid in places.recorded(_KIND)}
+        self._launcher = Launcher(paths, volumes, lambda: None)
+        records = {vmid: read_record(paths.record(vmid, _KIND)) for vmid in paths.recorded(_KIND)}
         self._copies = {vmid: Copy(*record) for vmid, record in records.items() if record}
 
     def get(self, vmid: int) -> Copy | None:
@@ -56,7 +56,7 @@ class Copies:
         return {vmid: copy.time for vmid, copy in self._copies.copy().items()}
 
     def install(self, vmid: int, copy: Copy, storages: Storages) -> None:
-        """Make new data the copy, and remove the copies of disks that the guest no longer has."""
+        """Apply the received data to a copy, and remove the copies of disks that the guest no longer has."""
         old = self._copies.get(vmid)
         self._save(vmid, copy)
         self.finish(vmid, storages)
@@ -64,7 +64,7 @@ class Copies:
             self._volumes.remove(storages.volume(name).variant("copy"))
 
     def finish(self, vmid: int, storages: Storages) -> None:
-        """Apply the new data that the record names, if any."""
+        """Apply received data to a copy, if its record has a pending step."""
         copy = self._copies.get(vmid)
         if copy is None or not copy.step:
             return
@@ -75,7 +75,7 @@ class Copies:
                 self._volumes.remove(volume.variant("copy"))
                 self._volumes.rename(volume.variant("new"), volume.variant("copy"))
             else:
-                self._volumes.activate(volume.variant("copy"))  # fails if the storage is only late
+                self._volumes.activate(volume.variant("copy"))  # fails if the storage is not available yet
         self._save(vmid, copy._replace(step=""))
 
     def discard_new(self, vmid: int, volumes: Iterable[Volume], storages: Storages) -> None:
@@ -86,7 +86,7 @@ class Copies:
             self._volumes.remove(volume.variant("new"))
 
     def demote(self, vmid: int, copy: Copy, storages: Storages) -> None:
-        """Turn the disks of a guest that has left into a copy."""
+        """Keep the disks of a guest that has migrated away, as a copy."""
         volumes = [storages.volume(name) for name in copy.sizes]
         self.discard_new(vmid, volumes, storages)
         for volume in volumes:
@@ -112,9 +112,9 @@ class Copies:
                 self._volumes.remove(volume.variant("copy"))
 
     def make_room(self, volume: Volume) -> str:
-        """Rename a volume that is left from an earlier stay of its guest. Return a sentence about it, or "".
+        """Rename a volume that remains from the guest's last time on this node. Return a warning, or "" if none exists.
 
-        It is not overwritten, because it may hold data that no other node has.
+        The volume is not overwritten, because it may contain data that no other node has.
         """
         if not self._volumes.exists(volume):
             return ""
@@ -132,7 +132,7 @@ class Copies:
 
     def _merge(self, vmid: int, volume: Volume) -> None:
         copy, delta = volume.variant("copy"), self._volumes.scratch(volume, "delta")
-        self._volumes.activate(copy)  # first: a storage that is late has no delta either
+        self._volumes.activate(copy)  # first: if the storage is missing, the delta only seems to be gone
         if not self._volumes.exists(delta):
             return
         is_device = volume.storage.kind != "dir"
@@ -144,9 +144,9 @@ class Copies:
         self._volumes.remove(delta)
 
     def _save(self, vmid: int, copy: Copy) -> None:
-        write_record(self._places.record(vmid, _KIND), copy, durable=True)
+        write_record(self._paths.record(vmid, _KIND), copy, durable=True)
         self._copies[vmid] = copy
 
     def _forget(self, vmid: int) -> None:
-        remove_record(self._places.record(vmid, _KIND))
+        remove_record(self._paths.record(vmid, _KIND))
         self._copies.pop(vmid, None)

@@ -20,7 +20,7 @@ from guests.config.machine import parse_machine
 from guests.config.options import read_mac_prefix
 from guests.config.protection import protection_path
 from guests.config.storage import Storages, Volume
-from guests.qemu.places import remove_record
+from guests.qemu.paths import remove_record
 from guests.service.activity import Activity, Caller
 from guests.service.host import Host
 from guests.service.power import Answer
@@ -45,7 +45,7 @@ class Order:
 
 
 async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> Answer:
-    """Create a guest and its disks. vmid: None for the next free number. Commands of 0.3 need `disks`."""
+    """Create a guest and its disks. vmid: None for the next free number. The answer keeps `disks` for version 0.3."""
     while True:
         number = vmid or await numbers.next_number(host.cluster, reserve=False)
         if not vmid and (other := host.activities.get(number)):
@@ -59,13 +59,13 @@ async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> 
 
 
 async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -> list[Answer] | None:
-    """Create the file, which takes the number, and then the disks. Return None if the number is in use.
+    """Create the guest's file, which claims its number, and then its disks. Return None if the number is in use.
 
     is_next: the number must still be the next free one, so that another user's reservation is respected.
     """
     vmid, cluster, storages = activity.vmid, host.cluster, await host.read_storages()
     me = (await tree.require_node(cluster))["name"]
-    volumes = {storages.new_volume(name, vmid, place): size for place, (name, size) in enumerate(order.disks)}
+    volumes = {storages.new_volume(name, vmid, index): size for index, (name, size) in enumerate(order.disks)}
     text = _describe(order, volumes, read_mac_prefix((await tree.read_file(cluster, DATACENTER)).text))
     storages.volumes(parse_machine(vmid, text).disks)
     path = guest_path(me, vmid)
@@ -88,7 +88,7 @@ async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -
             break
         activity.check()
     paths = await _create_disks(host, path, volumes)
-    host.places.log(vmid).unlink(missing_ok=True)
+    host.paths.log(vmid).unlink(missing_ok=True)
     await host.announce(activity, f"was created on {me}")
     return [
         {"path": found, "format": volume.format, "device": volume.storage.kind != "dir"}
@@ -119,7 +119,7 @@ async def _remove_volume(host: Host, volume: Volume) -> None:
 
 
 def _lock_storage(host: Host, volume: Volume) -> AbstractAsyncContextManager[object]:
-    """Keep other nodes from changing a shared volume group at the same time. LVM's own lock covers only one host."""
+    """Return a cluster-wide lock for a shared volume group, because LVM's own lock covers only one host."""
     if volume.storage.kind == "lvm" and volume.storage.shared:
         return host.cluster.lease(f"storage-{volume.storage.name}", text=f"changing {volume}", wait=_LOCK_TIMEOUT)
     return nullcontext()
@@ -129,13 +129,13 @@ def _describe(order: Order, volumes: dict[Volume, int], mac_prefix: bytes) -> st
     """Return the text of a new guest's file."""
     keys = {"ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket", "vga": "serial0", **order.keys}
     keys |= {"smbios1": f"uuid={uuid.uuid4()}", "vmgenid": str(uuid.uuid4())}
-    for place, (volume, size) in enumerate(volumes.items()):
+    for index, (volume, size) in enumerate(volumes.items()):
         shown = f"{size >> 30}G" if size % (1 << 30) == 0 else f"{size >> 20}M"
-        keys[f"scsi{place}"] = f"{volume},discard=on,size={shown}"
+        keys[f"scsi{index}"] = f"{volume},discard=on,size={shown}"
     if order.cdrom:
         keys["ide2"] = f"{order.cdrom},media=cdrom"
-    for place, card in enumerate(order.cards):
-        keys[f"net{place}"] = f"virtio={(mac_prefix + os.urandom(6))[:6].hex(':').upper()},{card}"
+    for index, card in enumerate(order.cards):
+        keys[f"net{index}"] = f"virtio={(mac_prefix + os.urandom(6))[:6].hex(':').upper()},{card}"
     keys["boot"] = "order=" + ";".join(
         [key for key in ("scsi0", "ide2", "net0") if key in keys][: 1 + bool(order.cdrom)]
     )
@@ -145,7 +145,7 @@ def _describe(order: Order, volumes: dict[Volume, int], mac_prefix: bytes) -> st
 
 
 async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answer:
-    """Remove a stopped guest with its disks and its jobs. revision: that of the file which the user has confirmed."""
+    """Remove a stopped guest with its disks and jobs. revision: the version of its file that the user confirmed."""
     async with host.occupy(vmid, "it is being destroyed", caller) as activity:
         guest = await host.require_own(vmid)
         if host.running(vmid):
@@ -167,7 +167,7 @@ async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answe
             await _remove_volume(host, volume)
             await activity.step(f"removed {volume}")
         await host.announce(activity, f"was destroyed on {guest.node}")
-        for path in (host.places.log(vmid), host.places.console(vmid), host.places.record(vmid, "unchanged")):
+        for path in (host.paths.log(vmid), host.paths.console(vmid), host.paths.record(vmid, "unchanged")):
             await asyncio.to_thread(remove_record, path)
         return {"copies": [job.target for job in jobs.read_jobs(files[REPLICATION_JOBS].text) if job.vmid == vmid]}
 

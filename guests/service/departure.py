@@ -1,9 +1,9 @@
-"""The source's side of a migration.
+"""Sends a migrating guest.
 
-The source copies disks and memory, and then stands still. The target moves the guest's file, on condition of the
-revision in the offer (arrival.py). Once the target may have everything, the source runs the guest again only after its
-own transaction on that revision has succeeded. So exactly one side wins, and nobody runs the guest while that is
-unknown.
+The source copies the disks and the memory, and then leaves the guest paused. The target moves the guest's file with a
+compare-and-set on the revision in the offer (arrival.py). Once the target may have all data, the source resumes the
+guest only after its own compare-and-set on that revision has succeeded. So exactly one side wins, and neither runs the
+guest until the outcome is known.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from guests.config.options import Route, parse_network, read_route
 from guests.config.storage import Storages, Volume
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import QemuGone
-from guests.qemu.places import remove_record
+from guests.qemu.paths import remove_record
 from guests.service import boot_list, channels, memory_transfer
 from guests.service.activity import Activity, Caller
 from guests.service.changed_blocks import new_generation
-from guests.service.channels import KEY_BYTES, SILENCE
+from guests.service.channels import CONNECTION_TIMEOUT, KEY_BYTES
 from guests.service.copies import Copy
 from guests.service.disk_transfer import Sender, clean_up, read_sizes
 from guests.service.host import Host, as_client_error
@@ -46,15 +46,15 @@ from guests.service.power import Answer
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
-_TIDYING = 60.0  # seconds for the target to clean up
+_CLEANUP_TIMEOUT = 60.0  # seconds for the target to clean up
 
 
 @dataclass(frozen=True, slots=True)
-class Wishes:
-    """The options of one migration. None stands for the setting in datacenter.cfg.
+class MigrationOptions:
+    """The options of one migration. None selects the setting in datacenter.cfg.
 
-    online:    a running guest may be moved.
-    max_pause: seconds for which it may stand still.
+    online:    allow moving a running guest.
+    max_pause: seconds for which the guest may be paused.
     limit:     KiB per second; 0 for no limit.
     """
 
@@ -70,7 +70,7 @@ class Wishes:
 class _Plan:
     """A migration that has passed the source's checks.
 
-    guest:      with the text from which the target builds the same machine.
+    guest:      for a running guest, with the text of its file at its start, so that the target builds the same machine.
     local:      the volumes to copy, by the disk's key.
     generation: if the disks stay here as the copy of a replication job, its generation; otherwise "".
     """
@@ -86,8 +86,8 @@ class _Plan:
     generation: str
 
 
-async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Wishes) -> Answer:
-    """Move a guest to another node. After any error except OutcomeUnknown, it is still here."""
+async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: MigrationOptions) -> Answer:
+    """Move a guest to another node. After any error except OutcomeUnknown, the guest is still on this node."""
     if wishes.dry_run:
         plan = await _plan(host, vmid, node, wishes)
         offer = Offer(plan.guest, plan.route, plan.address, dict.fromkeys(plan.local, 0), b"", plan.identities)
@@ -103,7 +103,7 @@ async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Wish
             raise
 
 
-async def _plan(host: Host, vmid: int, node: str, wishes: Wishes) -> _Plan:
+async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _Plan:
     guest, instance = await host.require_own(vmid), host.running(vmid)
     me, target = await tree.require_node(host.cluster), await tree.require_node(host.cluster, node)
     if target["local"]:
@@ -115,7 +115,7 @@ async def _plan(host: Host, vmid: int, node: str, wishes: Wishes) -> _Plan:
         raise Conflict(f"guest {vmid} is paused", "start or stop it first")
     storages, files = await host.read_storages(), await tree.read_files(host.cluster, [DATACENTER, REPLICATION_JOBS])
     machine, local = await read_local_disks(host, guest, storages)
-    await _check_nothing_stays(host, guest, storages, local)
+    await _check_nothing_is_left_behind(host, guest, storages, local)
     route = read_route(files[DATACENTER].text)
     try:
         route = Route(
@@ -149,7 +149,9 @@ async def read_local_disks(host: Host, guest: Guest, storages: Storages) -> tupl
     return machine, local
 
 
-async def _check_nothing_stays(host: Host, guest: Guest, storages: Storages, local: Mapping[str, Volume]) -> None:
+async def _check_nothing_is_left_behind(
+    host: Host, guest: Guest, storages: Storages, local: Mapping[str, Volume]
+) -> None:
     """Raise ConfigRefused if a migration would lose data or leave it behind."""
     for key, name in guest.keys.items():
         if key.startswith("unused") and not storages.find(name.partition(":")[0]).shared:
@@ -161,7 +163,7 @@ async def _check_nothing_stays(host: Host, guest: Guest, storages: Storages, loc
 
 @asynccontextmanager
 async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) -> AsyncIterator[Instance]:
-    """Yield the guest's QEMU, or start one that only has its local disks."""
+    """Yield the guest's QEMU. If the guest is off, yield a temporary QEMU that only opens its local disks."""
     if (instance := host.running(machine.vmid)) is not None:
         yield instance
         return
@@ -194,7 +196,7 @@ def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> A
 
 
 class _Departure:
-    """One migration, after its checks."""
+    """Sends one guest that has passed the checks."""
 
     def __init__(self, host: Host, activity: Activity, plan: _Plan, max_pause: float) -> None:
         self._host, self._activity, self._plan, self._max_pause = host, activity, plan, max_pause
@@ -202,9 +204,9 @@ class _Departure:
         self._key = os.urandom(KEY_BYTES)
         self._sizes: dict[str, int] = {}
         self._address = ""
-        self._released = False  # the target may have everything
+        self._released = False  # the target may have all data
         self._pause: float | None = None
-        self._confirmed = False  # the target has the guest for good
+        self._confirmed = False  # the target has confirmed that it owns the guest
 
     async def run(self) -> Answer:
         host, activity, plan = self._host, self._activity, self._plan
@@ -267,7 +269,7 @@ class _Departure:
             return
         await memory_transfer.configure(self._guest, "pause-before-switchover", secure=plan.route.secure)
         await memory_transfer.send_until_paused(sender, self._max_pause, plan.route.limit)
-        await sender.finish_mirrors(SILENCE + self._max_pause)
+        await sender.finish_mirrors(CONNECTION_TIMEOUT + self._max_pause)
         await self._release_memory(self._guest)
 
     async def _release_disks(self, target: Call) -> None:
@@ -276,7 +278,7 @@ class _Departure:
         await target.send("complete")
 
     async def _release_memory(self, instance: Instance) -> None:
-        """Send the last part. If QEMU ends meanwhile, the target may still have received all of it."""
+        """Send the rest of the memory. If QEMU exits meanwhile, the target may still have received all of it."""
         self._released = True
         with suppress(QemuGone):
             await instance.execute("migrate-continue", {"state": "pre-switchover"})
@@ -285,17 +287,19 @@ class _Departure:
 
     async def _wait_for_confirmation(self, target: Call) -> None:
         try:
-            await asyncio.wait_for(target.expect("running"), SILENCE)
+            await asyncio.wait_for(target.expect("running"), CONNECTION_TIMEOUT)
             if self._guest is not None:
                 self._pause = round(asyncio.get_running_loop().time() - self._guest.stopped_at, 3)
         except TimeoutError:
             if await tree.void(self._host.cluster, self._plan.guest, self._activity.on_doubt):
-                raise Failed(f"{self._plan.target['name']} has not taken the guest within {SILENCE:g} s") from None
-        await asyncio.wait_for(target.expect("done"), _TIDYING)
+                raise Failed(
+                    f"{self._plan.target['name']} has not taken the guest within {CONNECTION_TIMEOUT:g} s"
+                ) from None
+        await asyncio.wait_for(target.expect("done"), _CLEANUP_TIMEOUT)
         self._confirmed = True
 
     async def _keep(self, failure: ClientError) -> ClientError:
-        """Let the guest continue here. Return the error for the caller."""
+        """Resume the guest on this node after a failed migration, and return the error for the caller."""
         fate = "stays"
         if self._guest is not None:
             try:
@@ -308,10 +312,10 @@ class _Departure:
         return kind(text, "" if isinstance(failure, ContactLost) else failure.hint)
 
     async def _leave(self) -> None:
-        """Record the move, and dispose of the local disks. Without the target's confirmation, they stay."""
+        """Log the migration, and remove the local disks or keep them as a copy, if the target has confirmed it."""
         host, activity, plan = self._host, self._activity, self._plan
         vmid, name = plan.guest.vmid, plan.target["name"]
-        boot_list.cross_off(host.places, vmid)
+        boot_list.remove_from_list(host.paths, vmid)
         host.shutting_down.discard(vmid)
         if self._pause is not None:
             memory = (
@@ -333,7 +337,7 @@ class _Departure:
 
     def _dispose_of_disks(self) -> None:
         host, plan = self._host, self._plan
-        remove_record(host.places.record(plan.guest.vmid, "unchanged"))
+        remove_record(host.paths.record(plan.guest.vmid, "unchanged"))
         if plan.generation:
             sizes = {str(volume): self._sizes[key] for key, volume in plan.local.items()}
             copy = Copy(plan.generation, int(time.time()), plan.machine.smbios.get("uuid", ""), sizes)
@@ -344,7 +348,7 @@ class _Departure:
 
 
 async def resume_after_migration(instance: Instance) -> None:
-    """End what is left of a migration, and let the guest run. This node must know that it owns it. Raises Failed."""
+    """Clean up after a migration and resume the guest. Call this only if this node owns it. Raises Failed."""
     await memory_transfer.cancel(instance)
     await clean_up(instance)
     if await instance.read_status() == "postmigrate":

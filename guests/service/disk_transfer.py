@@ -21,13 +21,13 @@ from guests.qemu.instance import Instance
 from guests.qemu.monitor import TIMEOUT, QemuGone, QemuRefused
 from guests.service import channels
 from guests.service.activity import Activity
-from guests.service.channels import SILENCE, TLS
+from guests.service.channels import CONNECTION_TIMEOUT, TLS
 from guests.service.offer import Offer
 
 TEMPORARY = "tmp-"
 """The prefix of the block nodes that exist only during a transfer."""
-_STALL = 60.0  # seconds for which a job may make no progress, for example because the target's QEMU hangs
-_ZEROING = 6 * 3600.0  # the same at its start, when it fills the target with zeros and reports nothing
+_STALL_TIMEOUT = 60.0  # seconds for which a job may make no progress, for example because the target's QEMU hangs
+_ZEROING_TIMEOUT = 6 * 3600.0  # the same limit while a new job fills the target with zeros, without progress
 
 
 class _Nodes(dict[str, dict[str, Any]]):
@@ -42,7 +42,7 @@ async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
 
 
 async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:
-    """Return the size of each disk. Other nodes create volumes of that size, so QEMU is not asked."""
+    """Return each disk's size as recorded at the start. A compromised QEMU could make the target create huge ones."""
     if instance.sizes:
         return {key: instance.sizes[key] for key in keys}
     nodes = await read_nodes(instance)  # version 0.3.0 has started it
@@ -50,7 +50,7 @@ async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int
 
 
 async def export_disks(instance: Instance, keys: Collection[str], address: str, offer: Offer) -> int:
-    """Let the source's QEMU, which has the same key, write to these disks. Return the TCP port."""
+    """Export these disks over NBD for writing by the source's QEMU. Return the TCP port."""
     with channels.listen(address, offer.address, offer.ports) as listener:
         await instance.execute("getfd", {"fdname": "nbd"}, descriptor=listener.fileno())
         port: int = listener.getsockname()[1]
@@ -63,7 +63,7 @@ async def export_disks(instance: Instance, keys: Collection[str], address: str, 
 
 
 async def clean_up(instance: Instance) -> None:
-    """Remove all that a transfer has added to QEMU, also one of an earlier service. Raises QemuGone."""
+    """Remove the jobs, block nodes, descriptors and key of any transfer from QEMU. Raises QemuGone."""
     instance.key_file.unlink(missing_ok=True)
     deadline = time.monotonic() + TIMEOUT
     while jobs := await instance.execute("query-jobs"):
@@ -123,9 +123,15 @@ class Sender:
         """Open the target's exports."""
         for key in keys:
             await self.pass_connection("nbd", address, port)
-            options = {"driver": "nbd", "node-name": _far(key), "export": key, "tls-creds": TLS, "discard": "unmap"}
-            # The guest stands still during the handshake, so a target that hangs must not prolong it.
-            timer = asyncio.get_running_loop().call_later(SILENCE, self.disconnect)
+            options = {
+                "driver": "nbd",
+                "node-name": _remote_node(key),
+                "export": key,
+                "tls-creds": TLS,
+                "discard": "unmap",
+            }
+            # The guest is paused during the handshake, so a target that hangs must not delay it.
+            timer = asyncio.get_running_loop().call_later(CONNECTION_TIMEOUT, self.disconnect)
             try:
                 await self.instance.execute("blockdev-add", {**options, "server": {"type": "fd", "str": "nbd"}})
             except QemuRefused as error:
@@ -134,14 +140,14 @@ class Sender:
                 timer.cancel()
 
     async def mirror(self, sources: Mapping[str, str], sync: str = "full") -> int:
-        """Copy until the exports are nearly equal to the disks; the mirrors then keep them so. Return the bytes.
+        """Start mirroring the disks to the exports, and wait until they are in sync. Return the bytes copied.
 
         sources: the key of an export -> the block node to copy.
         sync:    `top` copies only what the node itself contains, without its backing node.
         """
         speed = (self._limit << 10) // max(1, len(sources))
         for key, node in sources.items():
-            job = {"job-id": key, "device": node, "target": _far(key), "auto-dismiss": False}
+            job = {"job-id": key, "device": node, "target": _remote_node(key), "auto-dismiss": False}
             await self.instance.execute("blockdev-mirror", {**job, "sync": sync, "speed": speed})
         return await self.wait_for_jobs("ready")
 
@@ -175,7 +181,7 @@ class Sender:
                 break
             if done != seen:
                 seen, seen_at = done, loop.time()
-            elif loop.time() > seen_at + (limit := _STALL if done else _ZEROING):
+            elif loop.time() > seen_at + (limit := _STALL_TIMEOUT if done else _ZEROING_TIMEOUT):
                 raise Failed(f"copying to {self.activity.peer} has made no progress for {limit:g} s")
             await self.activity.progress(
                 f"disks: {f'{format_size(done)} of {format_size(total)}' if total else 'preparing'}"
@@ -186,7 +192,7 @@ class Sender:
         return total
 
     def disconnect(self) -> None:
-        """Break the connections, so that QEMU no longer waits for the target."""
+        """Shut the connections down, so that QEMU no longer waits for the target."""
         while self._connections:
             with self._connections.pop() as connection, suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
@@ -198,5 +204,5 @@ class Sender:
             await clean_up(self.instance)
 
 
-def _far(key: str) -> str:
+def _remote_node(key: str) -> str:
     return f"{TEMPORARY}far-{key}"

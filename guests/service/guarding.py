@@ -1,4 +1,4 @@
-"""Makes sure that the guard runs before a protected guest does (guests/fencing/guard.py)."""
+"""Ensures that the guard is running before a protected guest starts (guests/fencing/guard.py)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from guests.config.machine import Machine
 from guests.config.storage import Volume
 from guests.fencing import guard, watchdog
 from guests.fencing.timing import find_quorum_obstacles
-from guests.qemu.places import Places, Process, read_record, write_record
+from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.programs import run_program
 from guests.service.host import Host
 
@@ -31,8 +31,8 @@ def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[s
 
 
 async def check_fencing(host: Host) -> None:
-    """Raise Failed if this host cannot guarantee the end of its protected guests. A lab only pretends to."""
-    if host.places.in_lab:
+    """Raise Failed if this host cannot guarantee that its protected guests are killed in time. Labs skip this."""
+    if host.paths.in_lab:
         return
     obstacle = await asyncio.to_thread(watchdog.find_obstacle) if host.launcher.uses_systemd else "it has no systemd"
     if obstacle:
@@ -52,22 +52,22 @@ async def start_guard(host: Host) -> None:
 
 
 async def keep_guard(host: Host) -> None:
-    """Start the guard again if it has ended while a guest's QEMU was starting, when there was nothing to kill."""
-    if host.places.in_lab:
-        await asyncio.to_thread(_keep_lab_guard, host.places, host.cluster.path)
+    """Restart the guard if it exited while a QEMU was starting. The fence unit had nothing to kill at that time."""
+    if host.paths.in_lab:
+        await asyncio.to_thread(_keep_lab_guard, host.paths, host.cluster.path)
     else:
         await asyncio.to_thread(run_program, "systemctl", "start", guard.UNIT)
 
 
-def _keep_lab_guard(places: Places, daemon: str) -> None:
+def _keep_lab_guard(paths: HostPaths, daemon: str) -> None:
     """Start the guard unless it is running, and wait until it is ready, as systemd does. daemon: the node's socket."""
-    record = places.run / "guard"
+    record = paths.run / "guard"
     with _starting, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:
         if (known := read_record(record)) and Process(*known).exists():
             return
         notifications.bind("")  # the kernel chooses an abstract name
         notifications.settimeout(_START_TIMEOUT)
-        command = [sys.executable, "-m", "guests", "guard", "--socket", daemon, "--lab", str(places.lab)]
+        command = [sys.executable, "-m", "guests", "guard", "--socket", daemon, "--lab", str(paths.lab)]
         environment = {**os.environ, "NOTIFY_SOCKET": f"@{notifications.getsockname()[1:].decode()}"}
         child = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment)
         try:
@@ -75,6 +75,6 @@ def _keep_lab_guard(places: Places, daemon: str) -> None:
         except TimeoutError:
             child.kill()
             child.wait()
-            raise Failed("the guard of protected guests did not start", f"see {places.lab}/services.log") from None
+            raise Failed("the guard of protected guests did not start", f"see {paths.lab}/services.log") from None
         child.returncode = 0  # prevents a warning: it outlives this process
         write_record(record, Process(child.pid, read_stat(child.pid).start))

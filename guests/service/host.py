@@ -1,7 +1,7 @@
-"""Holds what all operations of the service share: the cluster, this node's QEMUs, and the operations in progress.
+"""Holds the state that all operations share: the cluster, this node's QEMUs, and the operations in progress.
 
-The owner's service carries out every operation on a guest, one at a time. So no lock is stored anywhere, and none can
-outlive a crash.
+All operations on a guest run in its owner's service, one at a time. So no lock needs to be stored, and a crash cannot
+leave one behind.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from guests.config.storage import Storages
 from guests.fencing.timing import Absences
 from guests.qemu.instance import Instance
 from guests.qemu.launcher import Launcher
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Volumes
 from guests.service.activity import SERVICE, Activity, Busy, Caller, Rank
 from guests.service.copies import Copies
@@ -40,22 +40,22 @@ class Host:
 
     instances:  the QEMUs of guests, by number. One that has just ended may still be listed.
     activities: the operations in progress, by guest.
-    troubles:   what needs attention, by guest and subject.
+    troubles:   the problems to report, by guest and subject.
     refused:    the storages that root does not allow; `unmet` has the problems that this causes.
     shutting_down: the guests whose power button a user has pressed. They stay off, even if they take long.
     changed:    set when a guest, its file or the cluster may have changed; the supervisor waits for it.
     """
 
     def __init__(
-        self, socket: str, places: Places, log: BoundLogger, on_request: Callable[[Host, Call, dict[str, Any]], None]
+        self, socket: str, paths: HostPaths, log: BoundLogger, on_request: Callable[[Host, Call, dict[str, Any]], None]
     ) -> None:
         self.cluster = AsyncClient(socket, name="clusterd-guests")
         self.exchange = Exchange(self.cluster, lambda call, request: on_request(self, call, request))
-        self.places, self.log = places, log
+        self.paths, self.log = paths, log
         self.changed = asyncio.Event()
-        self.volumes = Volumes(places)
-        self.launcher = Launcher(places, self.volumes, self.changed.set)
-        self.copies = Copies(places, self.volumes)
+        self.volumes = Volumes(paths)
+        self.launcher = Launcher(paths, self.volumes, self.changed.set)
+        self.copies = Copies(paths, self.volumes)
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
         self.troubles: dict[tuple[int, str], Trouble] = {}
@@ -99,9 +99,10 @@ class Host:
         state: str = "",
         peer: str = "",
     ) -> AsyncIterator[Activity]:
-        """Reserve a guest for an operation; see Activity. Raises Busy if another one has it.
+        """Reserve a guest for an operation; see Activity. Raises Busy if another operation is running on it.
 
-        If an urgent one has waited in vain, it kills the guest's QEMU, which could prolong the other one forever.
+        An operation with a lower rank is aborted. If it does not end in time, an urgent operation kills the guest's
+        QEMU, because a compromised QEMU could delay it forever.
         """
         deadline = time.monotonic() + _ABORT_TIMEOUT
         while (other := self.activities.get(vmid)) is not None:
@@ -147,18 +148,18 @@ class Host:
     def note(self, vmid: int, text: str) -> None:
         """Add a line to the guest's log and to the service's."""
         self.log.info(f"guest {vmid}: {text}")
-        with suppress(OSError), self.places.log(vmid).open("a") as file:
+        with suppress(OSError), self.paths.log(vmid).open("a") as file:
             file.write(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n")
 
     async def announce(self, activity: Activity, text: str) -> None:
-        """Record what has happened to a guest in the logs and in the cluster's history. text: starts with a verb."""
+        """Write an event to the logs and to the cluster's history. text: completes "guest 100 ..."."""
         user = activity.caller.user  # only a claim; the daemon has recorded the request with the real caller
         self.note(activity.vmid, f"{text} (by {user})" if user else text)
         with suppress(ClientError):
             await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterd-guests")
 
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
-        """Report a problem until it is replaced, or withdraw it."""
+        """Set the problem that is reported for a guest and subject. None clears it."""
         known = self.troubles.pop((vmid, subject), None)
         if trouble is not None:
             since = known.since if known is not None and known.code == trouble.code else int(time.time())
@@ -171,7 +172,7 @@ class Host:
             self.troubles[vmid, subject] = trouble
 
     async def publish(self) -> None:
-        """Publish this node's report if it has changed or is getting old."""
+        """Publish this node's report if it has changed or would soon expire."""
         async with self._publishing:
             states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
             busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
@@ -189,7 +190,7 @@ class Host:
                     self._published = report, time.monotonic()
 
     def on_reconnect(self) -> None:
-        """Publish again soon, because a restarted daemon has no status values."""
+        """Schedule publishing the report, because the daemon loses its status values when it restarts."""
         self._published = None, 0.0
         self.changed.set()
 
@@ -208,7 +209,7 @@ class Host:
 
 
 def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterator[Trouble]:
-    """Yield a problem for each guest that stands still until someone acts."""
+    """Yield a problem for each guest that stays paused until an administrator intervenes."""
     for vmid, state in states.items():
         if state.state == "undecided":
             fix = "Bring the missing nodes back. If lost: clusterctl recover, then clusterctl delnode NODE --force"
@@ -225,7 +226,7 @@ def available_memory() -> int:
 
 
 def as_client_error(error: ClientError | OSError) -> ClientError:
-    """Translate an error of this host's files or sockets for the person who reads it."""
+    """Convert an OSError to a ClientError with a readable message. Return a ClientError unchanged."""
     if isinstance(error, ClientError):
         return error
     return Failed(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from clusterd.client import ClientError
 from clusterd.host.systemd import Notifier
 from guests.cluster import reports
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from guests.service import cold_start, operations, recovery
 from guests.service.host import Host
 from guests.service.supervisor import Supervisor
@@ -21,30 +21,30 @@ if TYPE_CHECKING:
     from structlog.stdlib import BoundLogger
 
 _RECONNECT = 0.1  # seconds
-_LAST_SECONDS = 8.0  # for operations in progress to abort; the next service finishes the others
+_STOP_TIMEOUT = 8.0  # for operations in progress to abort; the next service finishes the others
 
 
-def run_service(socket: str, places: Places, log: BoundLogger) -> int:
+def run_service(socket: str, paths: HostPaths, log: BoundLogger) -> int:
     """Run the service and return the exit status: 0 after a signal, 1 after an internal error, 2 if it cannot run."""
     os.umask(0o077)
     try:
-        for folder in (places.run, places.state):
+        for folder in (paths.run, paths.state):
             folder.mkdir(parents=True, exist_ok=True)
-        fcntl.flock(os.open(places.run, os.O_RDONLY | os.O_CLOEXEC), fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(os.open(paths.run, os.O_RDONLY | os.O_CLOEXEC), fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        log.error(f"another clusterd-guests is already using {places.run}")
+        log.error(f"another clusterd-guests is already using {paths.run}")
         return 2
     except OSError as error:
         log.error(f"{error.filename}: {error.strerror}")
         return 2
-    return asyncio.new_event_loop().run_until_complete(_serve(socket, places, log))
+    return asyncio.new_event_loop().run_until_complete(_serve(socket, paths, log))
 
 
-async def _serve(socket: str, places: Places, log: BoundLogger) -> int:
+async def _serve(socket: str, paths: HostPaths, log: BoundLogger) -> int:
     loop, stop, notifier = asyncio.get_running_loop(), asyncio.Event(), Notifier()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    host = Host(socket, places, log, operations.on_request)
+    host = Host(socket, paths, log, operations.on_request)
     await recovery.adopt(host)
     log.info(f"started; guests that are running: {', '.join(map(str, sorted(host.instances))) or 'none'}")
     booting = host.spawn(cold_start.start_after_boot(host))
@@ -69,7 +69,7 @@ async def _stay_in_group(host: Host) -> None:
 
 
 async def _supervise(host: Host) -> None:
-    await host.exchange.joined.wait()  # a report tells others that they can call this node
+    await host.exchange.joined.wait()  # a report signals that this node accepts calls
     await Supervisor(host).run()
 
 
@@ -78,7 +78,7 @@ async def _abort_operations(host: Host) -> None:
     for activity in host.activities.values():
         activity.aborted = "clusterd-guests is stopping"
     with suppress(TimeoutError):
-        async with asyncio.timeout(_LAST_SECONDS):
+        async with asyncio.timeout(_STOP_TIMEOUT):
             while host.activities:
                 await next(iter(host.activities.values())).ended.wait()
                 await asyncio.sleep(_RECONNECT)  # its caller gets the answer

@@ -1,7 +1,7 @@
 """Copies a running guest's memory to another QEMU. Source: QEMU's docs/devel/migration.
 
-QEMU repeats the pages that the guest changes, until the rest fits into the allowed pause. That pause starts at 100 ms
-and doubles up to a limit. Slowing the guest down instead would keep it silent for longer.
+QEMU resends the pages that the guest changes, until it can send the rest within the allowed pause. That pause starts at
+100 ms and doubles up to a limit. The guest is not throttled, because that would make it unresponsive for longer.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from clusterd.client import Failed
 from clusterd.text import format_size
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import TIMEOUT, QemuGone
-from guests.service.channels import SILENCE, TLS
+from guests.service.channels import CONNECTION_TIMEOUT, TLS
 from guests.service.disk_transfer import Sender
 
 FIRST_PAUSE = 0.1
@@ -34,7 +34,7 @@ async def configure(instance: Instance, capability: str, *, secure: bool) -> Non
 
 
 async def send_until_paused(sender: Sender, max_pause: float, limit: int) -> None:
-    """Copy memory until QEMU has paused the guest for the rest. The target cannot run it yet. Raises ClientError.
+    """Copy memory until QEMU pauses the guest to send the rest. The target cannot run it yet. Raises ClientError.
 
     max_pause: seconds.
     limit:     KiB per second, or 0.
@@ -45,7 +45,7 @@ async def send_until_paused(sender: Sender, max_pause: float, limit: int) -> Non
     await instance.execute("migrate-set-parameters", {**bandwidth, "downtime-limit": round(pause * 1000)})
     await instance.execute("migrate", {"uri": "fd:memory"})
     rounds, since = 1, loop.time()  # when the pause was last changed; the first round copies everything
-    while (state := await _read_progress(sender, SILENCE + max_pause))["status"] != "pre-switchover":
+    while (state := await _read_progress(sender, CONNECTION_TIMEOUT + max_pause))["status"] != "pre-switchover":
         sender.check()
         if state["status"] in _ENDED:
             raise Failed(f"copying the memory failed: {state.get('error-desc', 'the connection was lost')}")
@@ -77,9 +77,9 @@ async def wait_until_ended(instance: Instance) -> str:
 
 
 async def cancel(instance: Instance) -> None:
-    """Cancel a migration unless QEMU is sending its last part, and wait until it has ended.
+    """Cancel a migration unless QEMU is sending the final pages, and wait until it has ended.
 
-    After a cancellation, QEMU resumes the guest by itself. During the last part, the target might run it too.
+    QEMU resumes the guest after a cancellation. During the final pages, that could make it run on both nodes.
     """
     if (await _read_state(instance))["status"] in ("setup", "active", "pre-switchover"):
         await instance.execute("migrate_cancel")

@@ -11,14 +11,14 @@ from guests.config.options import Route
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The start of a migration or of a copy.
+    """The request that starts a migration or a copy.
 
-    guest:   its file at the revision on which the move depends; for a running guest, with the text as of its start.
-    address: the source's address in the network of the route.
-    sizes:   the key of each local disk -> its bytes.
-    key:     for TLS.
-    identities: the key of each local disk -> its identity (guests/qemu/volumes.py).
-    ports:   the source's TCP ports, one for each connection. Version 0.3.0 names none.
+    guest:      the guest's file at the expected revision. For a running guest, the text is that of its start.
+    address:    the source's address in the network of the route.
+    sizes:      the key of each local disk -> its size in bytes.
+    key:        the pre-shared key for TLS.
+    identities: the key of each local disk -> its id (`Volumes.identify`).
+    ports:      the source's TCP ports, one for each connection. Version 0.3.0 sends none.
     """
 
     guest: Guest

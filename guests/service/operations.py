@@ -38,7 +38,7 @@ OPERATIONS: dict[str, Operation] = {
     "stop-copying": replication.stop_copying,
     "remove-copy": replication.remove_copy,
 }
-"""Each takes the host, the caller, and the arguments of the request, which are checked against its annotations."""
+"""Each function takes the host, the caller and the request's arguments, which are validated against its annotations."""
 
 
 _CHECK = "see its log, and run `clusterctl guest list` to see what was changed"
@@ -74,8 +74,8 @@ async def _run(host: Host, call: Call, request: dict[str, Any]) -> Answer:
     try:
         return await _checked(name)(host, Caller(call, str(request.get("user", ""))[:200]), **arguments)
     except ValidationError as error:  # its text could contain a key
-        place = ".".join(map(str, error.errors()[0]["loc"]))[:80]
-        raise UsageError(f"invalid argument {place} for {name}", "update all nodes") from None
+        argument = ".".join(map(str, error.errors()[0]["loc"]))[:80]
+        raise UsageError(f"invalid argument {argument} for {name}", "update all nodes") from None
 
 
 @cache

@@ -12,7 +12,7 @@ from guests.config.guest_file import is_set
 from guests.config.machine import parse_machine
 from guests.config.protection import parse_protection, protection_path
 from guests.qemu.instance import Instance
-from guests.qemu.places import remove_record
+from guests.qemu.paths import remove_record
 from guests.service import boot_list
 from guests.service.activity import Activity, Caller, Rank
 from guests.service.guarding import find_cached_disks, keep_guard, start_guard
@@ -22,13 +22,13 @@ Answer = dict[str, object]
 
 
 async def start(host: Host, caller: Caller, vmid: int) -> Answer:
-    """Start a guest, or let a paused one continue. This ends the hold of a restored guest."""
+    """Start a guest, or resume a paused one. A guest that is held after a restore is released."""
     async with host.occupy(vmid, "it is starting", caller) as activity:
         await host.require_own(vmid, even_if_held=True)
         await tree.release(host.cluster, vmid)
         changed = await start_guest(host, activity, "was started")
         host.shutting_down.discard(vmid)
-        boot_list.cross_off(host.places, vmid)
+        boot_list.remove_from_list(host.paths, vmid)
         return {"changed": changed}
 
 
@@ -46,7 +46,7 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
     machine = parse_machine(guest.vmid, guest.text)
     volumes = (await host.read_storages()).volumes(machine.disks)
     patience = await _claim(host, guest, find_cached_disks(machine, volumes))
-    await asyncio.to_thread(remove_record, host.places.record(guest.vmid, "unchanged"))
+    await asyncio.to_thread(remove_record, host.paths.record(guest.vmid, "unchanged"))
     instance = await host.launcher.launch_guest(machine, guest.text, volumes, incoming=False, patience=patience)
     host.instances[guest.vmid] = instance
     try:
@@ -65,8 +65,9 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
 
 
 async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
-    """Void every takeover or migration that may still be on its way. Return the guest's patience, or 0.
+    """Change the revision of a guest's file, so that any pending takeover or migration fails.
 
+    Return the guest's patience, or 0 if it is not protected.
     obstacles: the reasons why the guest must not run if it is protected.
     """
     change, path = tree.touch(guest), protection_path(guest.vmid)
@@ -144,7 +145,7 @@ async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
 
 async def stay_stopped(host: Host, activity: Activity) -> None:
     """Prevent automatic starts of a guest that was stopped on purpose, until its next start or the next boot."""
-    boot_list.cross_off(host.places, activity.vmid)
+    boot_list.remove_from_list(host.paths, activity.vmid)
     host.instances.pop(activity.vmid, None)
     host.shutting_down.discard(activity.vmid)
     host.set_trouble(activity.vmid, "run", None)

@@ -1,7 +1,8 @@
-"""Switches the automatic restart of a guest on and off.
+"""Enables and disables the automatic restart of a guest.
 
-Other nodes rely on the mark in the tree, and the guard on the patience beside the guest's QEMU. So the guard's patience
-is never longer than the mark's, and it exists whenever the mark names this node.
+A guest's patience is stored twice: in the tree for the other nodes, and in a local file for the guard. The guard must
+kill the guest before another node restarts it. So the local value is never greater than the one in the tree, and it
+exists whenever the tree names this node.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from guests.service.power import Answer
 
 
 async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run: bool) -> Answer:
-    """Check the conditions, and then mark a guest for automatic restart. patience: seconds."""
+    """Check that a guest can be restarted safely, and then protect it. patience: in seconds."""
     if not 1 <= patience <= MAX_PATIENCE:
         raise Conflict(f"the patience must be 1 to {MAX_PATIENCE} s")
     async with host.occupy(vmid, "it is being protected", caller) as activity:
@@ -70,7 +71,7 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     await activity.step(
         "its local disks are replicated" if local else "its disks are shared and bypass the hosts' caches"
     )
-    if host.places.in_lab:
+    if host.paths.in_lab:
         await activity.warn("a lab has no watchdogs: a node that hangs would not be reset")
     else:
         await activity.step(f"watchdogs are running on {', '.join([guest.node, *able])}")
@@ -87,7 +88,7 @@ async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
     except ClientError as error:
         name, hint = (await tree.require_node(host.cluster))["name"], f" ({error.hint})" if error.hint else ""
         raise Conflict(f"{name} cannot run it: {error.message}{hint}") from None
-    return {"virtual": not host.places.in_lab and watchdog.is_virtual()}
+    return {"virtual": not host.paths.in_lab and watchdog.is_virtual()}
 
 
 def _is_marked(host: Host, vmid: int, known: Protection | None, patience: int) -> bool:
@@ -104,7 +105,7 @@ async def _mark(host: Host, guest: Guest, patience: int) -> None:
     if instance is not None:
         await start_guard(host)
     node = (await tree.require_node(host.cluster))["id"] if instance else 0
-    change = tree.touch(guest)  # voids takeovers that rely on the old mark
+    change = tree.touch(guest)  # makes pending takeovers with the old patience fail
     change.write(path, await tree.read_file(host.cluster, path), Protection(patience, node).text)
     if instance is None:
         await change.commit(host.cluster)
@@ -121,7 +122,7 @@ async def _mark(host: Host, guest: Guest, patience: int) -> None:
 
 
 async def unprotect(host: Host, caller: Caller, vmid: int) -> Answer:
-    """Switch the automatic restart of a guest off."""
+    """Disable the automatic restart of a guest."""
     async with host.occupy(vmid, "its protection is being removed", caller) as activity:
         guest, path = await host.require_own(vmid), protection_path(vmid)
         mark = await tree.read_file(host.cluster, path)

@@ -1,4 +1,4 @@
-"""Continues with the QEMUs that an earlier service has left, and ends those whose guests belong elsewhere."""
+"""Adopts the running QEMUs after a restart of the service, and stops those whose guests belong to other nodes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from clusterd.client import ClientError, Failed
 from guests.cluster import tree
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import QemuGone
-from guests.qemu.places import read_record
+from guests.qemu.paths import read_record
 from guests.service import arrival, memory_transfer
 from guests.service.activity import Activity
 from guests.service.departure import resume_after_migration
@@ -17,29 +17,29 @@ from guests.service.disk_transfer import clean_up
 from guests.service.host import Host
 
 _RETRY = 0.2  # seconds
-_EXAMINING = 2.0  # seconds for which the service's start waits; a guest that takes longer is busy meanwhile
+_RECOVERY_TIMEOUT = 2.0  # seconds that the service's start waits; slower guests stay busy afterwards
 
 
 async def adopt(host: Host) -> None:
-    """Find the running QEMUs. When this returns, no other operation can touch them before they are examined."""
+    """Adopt the running QEMUs, and reserve each guest until its interrupted operations have been finished."""
     for name, instance in host.launcher.find_running().items():
         if name.isdecimal():
             host.instances[int(name)] = instance
         else:
             with suppress(Failed):
-                await instance.quit()  # its transfer has lost its service
-    if guests := sorted({*host.instances, *host.places.recorded(arrival.KIND)}):
-        await asyncio.wait([host.spawn(recover(host, vmid)) for vmid in guests], timeout=_EXAMINING)
+                await instance.quit()  # a helper whose transfer ended with the old service
+    if guests := sorted({*host.instances, *host.paths.recorded(arrival.KIND)}):
+        await asyncio.wait([host.spawn(recover(host, vmid)) for vmid in guests], timeout=_RECOVERY_TIMEOUT)
 
 
 async def recover(host: Host, vmid: int) -> None:
-    """Finish whatever was in progress for a guest."""
+    """Complete or roll back the operation on a guest that was interrupted."""
     async with host.occupy(vmid, "an interrupted operation is being finished") as activity:
         instance = host.running(vmid)
-        while instance is not None and instance.process.is_paused():  # QEMU cannot answer until the guard lets it
+        while instance is not None and instance.process.is_paused():  # QEMU cannot answer until it is resumed
             activity.check()
             await asyncio.sleep(_RETRY)
-        if host.places.record(vmid, arrival.KIND).exists():
+        if host.paths.record(vmid, arrival.KIND).exists():
             await arrival.finish_arrival(host, activity)
         elif instance is not None:
             with suppress(QemuGone):
@@ -54,7 +54,7 @@ async def _recover_instance(host: Host, activity: Activity, instance: Instance) 
     await clean_up(instance)
     if await instance.read_status() != "postmigrate":
         return
-    guest = await _find_surely(host, activity)
+    guest = await _wait_for_owner(host, activity)
     me = guest is not None and guest.node == (await tree.require_node(host.cluster))["name"]
     if guest is not None and me and await tree.void(host.cluster, guest, activity.on_doubt):
         await resume_after_migration(instance)
@@ -64,7 +64,7 @@ async def _recover_instance(host: Host, activity: Activity, instance: Instance) 
         host.note(activity.vmid, "has moved away during an interrupted migration")
 
 
-async def _find_surely(host: Host, activity: Activity) -> tree.Guest | None:
+async def _wait_for_owner(host: Host, activity: Activity) -> tree.Guest | None:
     while True:
         with suppress(ClientError):
             return await tree.find_guest(host.cluster, activity.vmid)
@@ -73,9 +73,9 @@ async def _find_surely(host: Host, activity: Activity) -> tree.Guest | None:
 
 
 async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
-    """End a QEMU whose guest belongs to another node. without_file: also if the guest has no file.
+    """Stop a QEMU whose guest belongs to another node. without_file: also stop it if the guest has no file.
 
-    A directory that belongs to no node does not count: while a node is renamed, its files move after its name.
+    A file in the directory of an unknown node is ignored, because a renamed node's files are moved after the rename.
     """
     async with host.occupy(vmid, "it may belong to another node") as activity:
         guest, instance = await tree.find_guest(host.cluster, vmid), host.running(vmid)
@@ -89,11 +89,11 @@ async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
 
 
 async def kill_if_elsewhere(host: Host, vmid: int) -> None:
-    """Kill a QEMU whose guest belongs to another node, without waiting for the operation that has the guest.
+    """Kill a QEMU whose guest belongs to another node, without waiting for the running operation.
 
-    A QEMU that its guest has taken over can prolong any operation, and can send all of its memory and then run on.
+    A compromised QEMU can delay any operation forever. It can also keep running after it has sent all of its memory.
     """
-    instance, record = host.running(vmid), read_record(host.places.record(vmid, arrival.KIND))
+    instance, record = host.running(vmid), read_record(host.paths.record(vmid, arrival.KIND))
     guest = await tree.find_guest(host.cluster, vmid)  # read last: a guest that has arrived by then is this node's
     if instance is None or guest is None or (record and arrival.Arrival(*record).revision == guest.revision):
         return

@@ -18,13 +18,13 @@ from guests.config.storage import Storages
 from guests.service.host import Host, as_client_error
 
 INTERVAL = 5.0
-"""Seconds between two checks. Nothing announces a change of root's file."""
+"""Seconds between two checks of root's list. It is polled, because changing it causes no event."""
 _MAX_NAMES, _MAX_TROUBLES = 20, 3  # a report must fit into one status value
 
 
 async def follow(host: Host) -> None:
-    """Keep the host's `refused` and `unmet` up to date. A storage that hangs delays nothing else."""
-    while host.places.allowed is not None:
+    """Keep `Host.refused` and `Host.unmet` up to date. This is a separate task, because a storage may hang."""
+    while host.paths.allowed is not None:
         with suppress(ClientError):
             if not await find_other_manager(host.cluster):
                 await _check(host)
@@ -59,7 +59,7 @@ def _find_refused(host: Host, storages: Storages) -> dict[str, ClientError]:
 
 
 async def _find_needs(host: Host, storages: Storages) -> dict[str, list[int]]:
-    """Return the guests by storage: this node's own, and the protected ones that it may have to take."""
+    """Return storage -> the guests that need it: this node's own, and protected ones that it may have to take over."""
     cluster = host.cluster
     me, protected = (await tree.require_node(cluster))["name"], await tree.read_protections(cluster)
     copied = {

@@ -1,7 +1,7 @@
-"""Copies a guest's local disks to another node, which can then take the guest if this one dies.
+"""Copies a guest's local disks to another node, which can then take over the guest if this one fails.
 
-The first copy mirrors the whole disks while the guest runs. Every copy then takes the changed blocks of all disks at
-one moment, into local temporary images, and sends those. So the guest never waits for the network.
+The first copy mirrors the full disks while the guest runs. Each copy then saves the changed blocks of all disks to
+local temporary images, as one snapshot, and sends those images. So the guest never waits for the network.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from guests.config.options import read_route
 from guests.config.storage import Volume
 from guests.qemu.command_line import block_node
 from guests.qemu.instance import Instance
-from guests.qemu.places import read_record, write_record
+from guests.qemu.paths import read_record, write_record
 from guests.qemu.volumes import Image
 from guests.service import changed_blocks, channels
 from guests.service.activity import Activity, Caller, Rank
@@ -40,7 +40,7 @@ _SPARE = 64 << 20  # bytes that must stay free beside the temporary images
 
 
 async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: str | None) -> Answer:
-    """Copy a guest's local disks now, and from then on by a schedule. schedule: None to keep the job's."""
+    """Copy a guest's local disks now, and add a job that repeats this. schedule: None keeps the existing one."""
     async with host.occupy(vmid, f"its disks are being copied to {node}", caller, peer=node) as activity:
         guest, file = await host.require_own(vmid), await tree.read_file(host.cluster, REPLICATION_JOBS)
         known = [job.schedule for job in jobs.read_jobs(file.text) if (job.vmid, job.target) == (vmid, node)]
@@ -99,7 +99,7 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
 
 
 async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Volume], node: int) -> tuple[str, int]:
-    """Send what the target lacks. Return the new generation and the bytes."""
+    """Send the data that the target's copy lacks. Return the new generation and the number of bytes sent."""
     instance, activity = sender.instance, sender.activity
     ready = await activity.wait_for(sender.target, "ready")
     base, size = ready["generation"], 0
@@ -135,7 +135,10 @@ async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Vo
 
 
 async def _add_delta(host: Host, instance: Instance, key: str, delta: Volume, size: int, needed: int) -> None:
-    """Give QEMU a temporary image without a name. A full disk below it would fail the guest's own writes."""
+    """Give QEMU an unlinked temporary image for changed blocks.
+
+    Check the free space first: if the image cannot grow, the guest's own writes fail.
+    """
 
     def create() -> Image:
         _require_room(host, delta, needed)
@@ -159,7 +162,7 @@ async def _add_delta(host: Host, instance: Instance, key: str, delta: Volume, si
 
 
 def _require_room(host: Host, delta: Volume, needed: int) -> None:
-    """Raise LimitExceeded unless a file has room for these changed bytes, and for those that are still to come."""
+    """Raise LimitExceeded unless the file system has room for twice the `needed` bytes; the guest keeps writing."""
     if host.volumes.free_space(delta) < 2 * needed + _SPARE:
         raise LimitExceeded(
             f"{host.volumes.path(delta).parent} has no room for {format_size(needed)} of changed blocks"
@@ -171,20 +174,23 @@ def _delta(key: str) -> str:
 
 
 def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
-    """Return what shows that another program has changed a raw image. Block devices have nothing of the kind."""
+    """Return each raw image's inode and mtime, which reveal changes by other programs. Block devices have neither."""
     files = {str(one): host.volumes.stat(one) for one in local.values() if one.name.endswith(".raw")}
     return {name: [stat.st_ino, stat.st_mtime_ns] for name, stat in files.items()}
 
 
 def _record_unchanged(host: Host, vmid: int, local: Mapping[str, Volume], node: int, generation: str) -> None:
-    """Record that a stopped guest's disks equal a copy. Its next start removes the record."""
-    path = host.places.record(vmid, "unchanged")
+    """Record that a stopped guest's disks are identical to a copy. Starting the guest removes the record."""
+    path = host.paths.record(vmid, "unchanged")
     write_record(path, {**(read_record(path) or {}), str(node): [generation, _stamps(host, local)]})
 
 
 async def _track_unchanged(host: Host, instance: Instance, vmid: int, local: Mapping[str, Volume], node: int) -> None:
-    """Give raw volumes, which cannot store bitmaps, empty ones if the guest has not run since the last copy."""
-    generation, stamps = (read_record(host.places.record(vmid, "unchanged")) or {}).get(str(node), ("", {}))
+    """Create empty dirty bitmaps for raw volumes.
+
+    Raw images cannot store bitmaps, so this is safe only if the guest has not run since the last copy.
+    """
+    generation, stamps = (read_record(host.paths.record(vmid, "unchanged")) or {}).get(str(node), ("", {}))
     if generation and stamps == await asyncio.to_thread(_stamps, host, local):
         await changed_blocks.start_tracking(
             instance, [key for key in local if local[key].format == "raw"], node, generation
@@ -192,9 +198,9 @@ async def _track_unchanged(host: Host, instance: Instance, vmid: int, local: Map
 
 
 async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: dict[str, int]) -> Answer:
-    """Receive a copy of another node's guest.
+    """Receive a copy of the disks of another node's guest.
 
-    generations: those since which the source knows the changes, each with the changed bytes.
+    generations: each generation for which the source has dirty bitmaps -> the bytes changed since then.
     """
     assert caller.call is not None
     guest, copies = offer.guest, host.copies
@@ -231,7 +237,7 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
 
 
 def _create_target(host: Host, volume: Volume, size: int, base: str) -> Image:
-    """Create the volume for a whole disk, or the image for the changes since `base`."""
+    """Create the volume that receives a full disk, or only the changes since the generation `base` if it is given."""
     target = host.volumes.scratch(volume, "delta") if base else volume.variant("new")
     host.volumes.create(target, size)
     return host.volumes.open(target, direct=False)
@@ -272,7 +278,7 @@ async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answ
 async def remove_copy(host: Host, caller: Caller, vmid: int) -> Answer:
     """Remove this node's copy of a guest's disks."""
     async with host.occupy(vmid, "its copy is being removed", caller):
-        if host.places.record(vmid, "arrival").exists():
+        if host.paths.record(vmid, "arrival").exists():
             raise Failed(f"guest {vmid} is being taken over with this copy")
         had_copy = host.copies.get(vmid) is not None
         await asyncio.to_thread(host.copies.remove, vmid, await host.read_storages())

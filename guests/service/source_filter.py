@@ -15,9 +15,9 @@ _DROP, _KEEP = step(RETURN, 0), step(RETURN, -1)
 
 
 def accept_only(listener: socket.socket, address: str, ports: Collection[int]) -> None:
-    """Let only these ports of an address reach a socket, or all of its ports if none is given. Raises OSError.
+    """Drop all packets for a socket except those from these ports of `address`. Raises OSError.
 
-    A process that receives the socket cannot undo this.
+    Without ports, any port is accepted. A process that receives the socket cannot remove the filter.
     """
     packed = ipaddress.ip_address(address.partition("%")[0]).packed
     start, steps = _IP_HEADER + (12 if len(packed) == 4 else 8), []

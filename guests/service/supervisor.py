@@ -1,6 +1,6 @@
-"""Compares this node's QEMUs with the tree whenever either changes, and starts what is due.
+"""Compares this node's QEMUs with the tree whenever either changes, and starts the operations that are due.
 
-It never waits for an operation: each one runs in a task of its own, and checks its conditions again.
+The supervisor never waits for an operation. Each one runs in its own task, and checks its conditions again.
 """
 
 from __future__ import annotations
@@ -38,24 +38,24 @@ from guests.service.usage import Usage
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
 
-WITHOUT_FILE = 30.0
-"""Seconds for which a guest may run without a file. Editors remove a file for a moment."""
+MISSING_FILE_TIMEOUT = 30.0
+"""Seconds for which a guest may run without a file. Some editors remove a file briefly while they save it."""
 TURN = 5.0
 """Seconds that each node gets to restart a guest, before the next one tries too."""
 MAX_RESTARTS, RESTART_WINDOW = 3, 600.0
-"""A protected guest is started at most this often in so many seconds, unless a user starts it."""
+"""The limit on automatic restarts of a protected guest: at most MAX_RESTARTS within RESTART_WINDOW seconds."""
 _RETRY = 10.0  # seconds after a failure
 _SETTLE = 0.05  # seconds between two rounds
-_LATE = 3.0  # seconds after which a verdict is so old that others may have been lost
+_LATE = 3.0  # age in seconds of a verdict at which later ones may have been missed
 _UNSETTLED = ("prelaunch", "inmigrate", "finish-migrate", "postmigrate")  # run states that need an operation
 _MAX_COPIES = 2  # scheduled copies at the same time
 
 
 @dataclass(frozen=True, slots=True)
 class _View:
-    """The cluster as this node sees it now. It may be out of date.
+    """This node's view of the cluster, which may be out of date.
 
-    held: the restored guests, for which nothing is started.
+    held: the guests that must not be started, because they were restored from a backup.
     """
 
     status: Status
@@ -77,7 +77,7 @@ class Supervisor:
         self._host = host
         self._usage = Usage(host)
         self._next_round = 0.0
-        self._standing_back = ""
+        self._other_manager = ""
         self._is_prepared = False
         self._busy: dict[tuple[int, str], bool] = {}  # the work in progress, and whether it is a copy
         self._not_before: dict[tuple[int, str], float] = {}
@@ -124,9 +124,9 @@ class Supervisor:
         host, cluster = self._host, self._host.cluster
         self._collect_ended()
         for vmid in host.instances:
-            trim_file(host.places.console(vmid))
-            trim_file(host.places.log(vmid))
-        if await self._stands_back():
+            trim_file(host.paths.console(vmid))
+            trim_file(host.paths.log(vmid))
+        if await self._is_managed_by_proxmox():
             return
         await host.publish()
         listed = jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
@@ -134,7 +134,7 @@ class Supervisor:
         held = await tree.read_held(cluster)
         protections = {vmid: protection for vmid, protection in protections.items() if vmid not in held}
         view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster), held)
-        self._forget_troubles(view)
+        self._clear_troubles(view)
         self._report_held(view)
         for vmid, instance in host.instances.items():
             if instance.status in _UNSETTLED:
@@ -143,7 +143,7 @@ class Supervisor:
                 self._begin(vmid, "status", instance.read_status, pause=1.0)
         if view.status["quorum"]["quorate"]:
             self._prepare_store(view)
-            for vmid in host.places.recorded(arrival.KIND):
+            for vmid in host.paths.recorded(arrival.KIND):
                 self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid))
             self._check_owners(view)
             self._keep_running(view)
@@ -151,12 +151,12 @@ class Supervisor:
             self._copy_disks(view)
         await self._usage.publish({vmid: node for vmid, node in owners.items() if node == view.me})
 
-    async def _stands_back(self) -> bool:
+    async def _is_managed_by_proxmox(self) -> bool:
         """Return True while Proxmox VE manages the guests."""
         reason = await find_other_manager(self._host.cluster)
-        if reason and reason != self._standing_back:
+        if reason and reason != self._other_manager:
             self._host.log.warning(f"standing back: {reason}")
-        self._standing_back = reason
+        self._other_manager = reason
         return bool(reason)
 
     def _begin(
@@ -168,10 +168,10 @@ class Supervisor:
         is_copy: bool = False,
         even_if_busy: bool = False,
     ) -> None:
-        """Start some work, unless the guest is busy or the work was done a moment ago. Report a failure.
+        """Run `work` in a task, unless the guest is busy or the same work has just run. Report a failure as a problem.
 
         pause:   seconds before it can be repeated after a success.
-        is_copy: the work runs in the background itself, so it does not interrupt other such work.
+        is_copy: the work has the rank BACKGROUND, so it must not abort other work of that rank.
         """
         key, wait = (vmid, subject), self._not_before.get((vmid, subject), 0.0) - time.monotonic()
         other = self._host.activities.get(vmid)
@@ -234,14 +234,14 @@ class Supervisor:
                 vmid, "held", Trouble("warning", text, fix, code="guests_held") if vmid == own[0] else None
             )
 
-    def _forget_troubles(self, view: _View) -> None:
-        """Withdraw the problems of guests and jobs that no longer concern this node."""
+    def _clear_troubles(self, view: _View) -> None:
+        """Clear the problems of guests and jobs that no longer concern this node, and report copies without a job."""
         own = {vmid for vmid, node in view.owners.items() if node == view.me}
         offline = {node["name"] for node in view.status["nodes"] if not node["online"]}
         own_jobs = [job for job in view.jobs if job.vmid in own and not job.disabled]
         wanted = {(job.vmid, f"{subject} {job.target}") for job in own_jobs for subject in ("copy to", "job for")}
         wanted |= {(vmid, "run") for vmid in own} | {
-            (vmid, "cleanup") for vmid in self._host.places.recorded(arrival.KIND)
+            (vmid, "cleanup") for vmid in self._host.paths.recorded(arrival.KIND)
         }
         wanted |= {(vmid, "held") for vmid in own & view.held}
         wanted |= {(vmid, "restart") for vmid in view.protections if view.owners.get(vmid) in offline}
@@ -264,12 +264,12 @@ class Supervisor:
         missing = host.instances.keys() - view.owners.keys()
         self._missing_since = {vmid: self._missing_since.get(vmid, now) for vmid in missing}
         for vmid in host.instances:
-            left = self._missing_since.get(vmid, math.inf) + WITHOUT_FILE - now
-            text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {WITHOUT_FILE:g} s"
+            left = self._missing_since.get(vmid, math.inf) + MISSING_FILE_TIMEOUT - now
+            text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {MISSING_FILE_TIMEOUT:g} s"
             trouble = Trouble("warning", text, "Restore its file", code="guest_without_file")
             host.set_trouble(vmid, "file", trouble if vmid in missing else None)
             if (activity := host.activities.get(vmid)) is not None and view.owners.get(vmid) in others:
-                if activity.state != "arriving" or not host.places.record(vmid, arrival.KIND).exists():
+                if activity.state != "arriving" or not host.paths.record(vmid, arrival.KIND).exists():
                     self._begin(vmid, "owner", partial(recovery.kill_if_elsewhere, host, vmid), even_if_busy=True)
             elif left <= 0 or view.owners.get(vmid) in others:
                 self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=left <= 0))
@@ -277,8 +277,8 @@ class Supervisor:
                 self._wake_in(left)
 
     def _keep_running(self, view: _View) -> None:
-        """Start this node's protected guests that should be running, and guard those that are."""
-        host, booting = self._host, boot_list.read_boot_list(self._host.places)
+        """Restart this node's protected guests that should be running, and put the running ones under the guard."""
+        host, booting = self._host, boot_list.read_boot_list(self._host.paths)
         for vmid, protection in view.protections.items():
             if view.owners.get(vmid) != view.me or not protection.node or booting is None or vmid in booting:
                 continue
@@ -289,7 +289,7 @@ class Supervisor:
                 )
             elif (instance := host.running(vmid)) is None:
                 self._begin(vmid, "run", partial(self._start_again, vmid), pause=1.0)
-            elif not 0 < instance.patience <= protection.patience:  # the mark was written by hand
+            elif not 0 < instance.patience <= protection.patience:  # its protection was edited by hand
                 self._begin(vmid, "guard", partial(self._guard, vmid))
 
     async def _start_again(self, vmid: int) -> None:
@@ -356,7 +356,7 @@ class Supervisor:
                 wait = report.copies.get(job.vmid, 0) + job.every - time.time()
                 due.append((wait, job.every, f"copy to {job.target}", job))
             elif report is None and job.target in online:
-                self._wake_in(1.0)  # nothing announces its report
+                self._wake_in(1.0)  # its first report causes no event
         for wait, every, subject, job in sorted(due):
             if wait > 0:
                 self._wake_in(wait)
@@ -370,7 +370,7 @@ class Supervisor:
 
 
 def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
-    """Return why a job does not keep its copy up to date. report: that of its target."""
+    """Return the problem that keeps a job's copy from being up to date, or None. report: the target node's."""
     text, command = (
         f"guest {job.vmid} is not copied to {job.target}",
         f"clusterctl guest replicate {job.vmid} {job.target}",
@@ -397,7 +397,7 @@ def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
 
 
 async def _forever(follow: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Follow a stream of the daemon, again and again."""
+    """Run `follow` forever, restarting it whenever its stream from the daemon ends."""
     while True:
         with suppress(ClientError):
             await follow()

@@ -17,7 +17,7 @@ from guests.config.protection import Protection, parse_protection, protection_pa
 from guests.config.storage import Storages, Volume
 from guests.fencing.guard import boot_time
 from guests.service.activity import Activity, Caller
-from guests.service.arrival import Arrival, check_machine, finish_arrival, require_no_trace
+from guests.service.arrival import Arrival, check_machine, finish_arrival, require_cleaned_up
 from guests.service.copies import Copy
 from guests.service.guarding import start_guard
 from guests.service.host import Host, available_memory
@@ -41,9 +41,9 @@ class _Orphan(NamedTuple):
 
 
 async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tuple[int, str] | None) -> Answer:
-    """Check a takeover, and make it if the user has confirmed the result of an earlier check.
+    """Check whether this node can take a guest from the offline `node`, and take it if the user has confirmed.
 
-    confirmed: the `confirm` of that check's answer.
+    confirmed: the field `confirm` of an earlier call's answer, or None to check only.
     """
     async with host.occupy(vmid, f"it is being taken from {node}", caller) as activity:
         orphan = await _examine(host, vmid)
@@ -71,7 +71,7 @@ async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tupl
 
 
 async def restart_here(host: Host, vmid: int) -> None:
-    """Take and start a protected guest whose node has certainly killed it. Raises ClientError if this node cannot."""
+    """Take over and start a protected guest once its old node must have killed it. Raises ClientError on failure."""
     async with host.occupy(vmid, "it is being restarted after the loss of its node") as activity:
         orphan = await _examine(host, vmid)
         if orphan.wait or orphan.local:
@@ -100,7 +100,7 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
         and has_majority(status["quorum"], configured_votes(status))
     ):
         wait = host.absences.remaining(owner["id"], protection.patience, boot_time(), status["quorum"]["ring_id"])
-    await require_no_trace(host, vmid)
+    await require_cleaned_up(host, vmid)
     storages, machine = await host.read_storages(), parse_machine(vmid, guest.text)
     await asyncio.to_thread(check_machine, host, machine, storages)
     local, copy = storages.local_volumes(machine.disks), host.copies.get(vmid)
@@ -114,7 +114,7 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
 
 
 async def _move_here(host: Host, activity: Activity, orphan: _Orphan) -> None:
-    """Move the file with a single attempt: the owner may return, and the checks must then be repeated."""
+    """Move the guest's file to this node. Do not retry: the owner may have returned, which the checks must detect."""
     guest = orphan.guest
     if orphan.copy is not None:
         await asyncio.to_thread(host.copies.finish, guest.vmid, orphan.storages)

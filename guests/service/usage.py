@@ -13,7 +13,7 @@ from clusterd.host.process_stat import read_stat
 from guests.cluster import reports, tree
 from guests.config.guest_file import is_set, memory_of
 from guests.config.syntax import parse_number
-from guests.qemu.places import Process
+from guests.qemu.paths import Process
 from guests.service.host import Host
 
 _KEY = "rrd/pve2.3-vm/"
@@ -21,7 +21,7 @@ _UNKNOWN = "U"
 
 
 class Usage:
-    """Sets one line of metrics for each guest, at most once per report interval."""
+    """Publishes one line of metrics for each guest, at most once per report interval."""
 
     def __init__(self, host: Host) -> None:
         self._host = host

@@ -1,4 +1,4 @@
-"""Dialogs that create, start, stop and move guests. A guest's page leads to them with the parameter ID."""
+"""Defines the dialogs that create, start, stop and move guests. A guest's page links to them with the parameter ID."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def _about_guest(describe: Describe) -> Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]:
-    """Return the builder of a dialog for the guest in its address. It adds the guest's number, name and page."""
+    """Return a dialog builder for the guest in the request's URL. It adds the guest's number, name and page."""
 
     async def build(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
         overview, wanted = await read_overview(cluster), request.query_params.get("ID", "")
@@ -45,7 +45,7 @@ def _fixed(name: str, value: str) -> Field:
 
 
 def _node_field(name: str, label: str, overview: Overview, without: str = "", prefer: str = "") -> Field:
-    """Return a list of nodes. The default is `prefer`, else the node with the most free memory."""
+    """Return a field for choosing a node. The default is `prefer`, else the node with the most free memory."""
     choices, reports = [], overview.reports
     for node in (node for node in overview.nodes if node["name"] != without):
         if report := reports.get(node["name"]):

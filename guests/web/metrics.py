@@ -1,4 +1,4 @@
-"""The metrics of all guests, for /metrics. Their resource usage is in /metrics/pve."""
+"""Provides the metrics of all guests for /metrics. Their resource usage is in /metrics/pve."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages about guests: a list, and one page for each."""
+"""Defines the pages about guests: a list, and one page for each guest."""
 
 from __future__ import annotations
 

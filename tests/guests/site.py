@@ -24,7 +24,7 @@ from clusterd.client import ClientError
 from guests.cluster import reports
 from guests.config.counter import counter_disk
 from guests.config.guest_file import format_keys, guest_path
-from guests.qemu.places import Places, Process
+from guests.qemu.paths import HostPaths, Process
 from guests.qemu.programs import QEMU
 from tests.harness.cluster import Cluster, Row
 from tests.harness.processes import ROOT, start_process
@@ -118,11 +118,11 @@ class Site:
 
         return wait_until(find, f"the problem {text!r}")[0]
 
-    def places(self, node: int) -> Places:
-        return Places(self.folder / f"n{node}")
+    def paths(self, node: int) -> HostPaths:
+        return HostPaths(self.folder / f"n{node}")
 
     def qemu(self, vmid: int, node: int) -> Process | None:
-        return self.places(node).process(str(vmid))
+        return self.paths(node).process(str(vmid))
 
     def qemus(self, vmid: int) -> list[int]:
         """Return the nodes that have a QEMU for a guest."""
@@ -232,8 +232,8 @@ class Site:
             group.wait()
         if node in self._services:
             self._services.pop(node).wait()
-        for folder in self.places(node).run.glob("*/"):
-            wait_until(lambda name=folder.name: not self.places(node).process(name), "the end of QEMU")
+        for folder in self.paths(node).run.glob("*/"):
+            wait_until(lambda name=folder.name: not self.paths(node).process(name), "the end of QEMU")
 
     def start_services(self, *nodes: int, wait: bool = True) -> None:
         """Start the services that are not running, and wait until they can be called."""
@@ -281,7 +281,7 @@ class Site:
             for vmid, guest in json.loads(client.special(".vmlist")["text"]).get("ids", {}).items():
                 client.remove(guest_path(guest["node"], vmid))
         for node in NODES:
-            for _, process in ((one, self.places(node).process(one.name)) for one in self.places(node).run.glob("*/")):
+            for _, process in ((one, self.paths(node).process(one.name)) for one in self.paths(node).run.glob("*/")):
                 if process is not None:
                     process.send(signal.SIGKILL)
         logs = "".join(path.read_text() for path in sorted(self.folder.glob("n?/services.log")))

@@ -79,7 +79,7 @@ if __name__ == "__main__":
     hold_finish()
     hold_back_ports()
     keep_consoles()
-    timing.MARGIN, supervisor.TURN, supervisor.WITHOUT_FILE = 1.5, 1.0, 1.5
+    timing.MARGIN, supervisor.TURN, supervisor.MISSING_FILE_TIMEOUT = 1.5, 1.0, 1.5
     activity._PROGRESS_INTERVAL = 0.1
     memory_transfer.STEP, cold_start.LATE_STORAGE = 0.3, 3.0
     sys.exit(main())

@@ -40,5 +40,5 @@ def start_for(site: Site, step: str) -> int:
 
 
 def check_target_is_clean(site: Site, vmid: int) -> None:
-    record = site.places(TARGET).record(vmid, "arrival")
+    record = site.paths(TARGET).record(vmid, "arrival")
     wait_until(lambda: not (site.qemu(vmid, TARGET) or site.volumes(vmid, TARGET) or record.exists()), "no leftovers")

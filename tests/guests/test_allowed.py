@@ -13,7 +13,7 @@ from clusterd.cli.main import call
 from clusterd.client import ConfigRefused, Denied, UsageError
 from guests.admin import image_import, storage
 from guests.config.storage import Storages
-from guests.qemu import allowed, folders, images, places
+from guests.qemu import allowed, folders, images, paths
 from guests.qemu.volumes import Volumes
 from tests.guests.site import needs_qemu
 
@@ -22,7 +22,7 @@ LOCAL = os.path.realpath("/var/lib/vz")
 
 @pytest.fixture(autouse=True)
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(places, "ALLOWED", tmp_path / "allowed")
+    monkeypatch.setattr(paths, "ALLOWED", tmp_path / "allowed")
     monkeypatch.delenv("CLUSTERD_SOCKET", raising=False)
     return tmp_path / "allowed"
 
@@ -89,11 +89,11 @@ def test_an_import_writes_only_to_an_allowed_storage(tmp_path: Path) -> None:
     disk.touch()
     volume = Storages(f"dir: s\n\tpath {tmp_path}\n", "n1").volume("s:100/a.raw")
     with pytest.raises(ConfigRefused, match="has not allowed"):
-        image_import.write_image(places.Places(), image_import.Source("", Path(), "raw", 1), volume, 1)
+        image_import.write_image(paths.HostPaths(), image_import.Source("", Path(), "raw", 1), volume, 1)
 
 
 def test_an_import_into_a_symbolic_link_does_not_suggest_root(tmp_path: Path) -> None:
-    lab, volume = places.Places(tmp_path), Storages("", "n1").volume("local:100/a.raw")
+    lab, volume = paths.HostPaths(tmp_path), Storages("", "n1").volume("local:100/a.raw")
     (disk := Volumes(lab).path(volume)).parent.mkdir(parents=True)
     disk.symlink_to("/etc/passwd")
     with pytest.raises(Denied, match="symbolic links") as refusal:
@@ -104,7 +104,7 @@ def test_an_import_into_a_symbolic_link_does_not_suggest_root(tmp_path: Path) ->
 @pytest.mark.full
 @needs_qemu
 def test_an_import_on_a_file_server_gives_qemu_only_private_files(tmp_path: Path, monkeypatch) -> None:
-    volumes, volume = Volumes(places.Places(tmp_path)), Storages("", "n1").volume("local:100/a.qcow2")
+    volumes, volume = Volumes(paths.HostPaths(tmp_path)), Storages("", "n1").volume("local:100/a.qcow2")
     volumes.create(volume, 1 << 20)
     (source := tmp_path / "source").write_bytes(b"\7" * 512)
     seen, open_image = set[Path](), images._open
@@ -116,7 +116,7 @@ def test_an_import_on_a_file_server_gives_qemu_only_private_files(tmp_path: Path
     monkeypatch.setattr(images, "_open", record)
     monkeypatch.setattr(folders, "_LOCAL_SYSTEMS", ())
     with ExitStack() as opened:
-        lab = places.Places(tmp_path)
+        lab = paths.HostPaths(tmp_path)
         image_import.write_image(lab, image_import.examine_image(lab, str(source), opened), volume, 1 << 20)
     subprocess.run(["qemu-io", "-c", "read -q -P 7 0 512", volumes.path(volume)], check=True)
     assert seen and not seen & {source, volumes.path(volume)}

@@ -151,7 +151,7 @@ def test_storages_of_all_supported_types() -> None:
         Storage("san", "lvm", "san", shared=True),
         Storage("tank", "zfspool", "rpool/data"),
     ]
-    assert Storages("", "n1").find("local").place == "/var/lib/vz"
+    assert Storages("", "n1").find("local").location == "/var/lib/vz"
 
 
 @pytest.mark.parametrize(
@@ -221,7 +221,7 @@ def test_an_interval_becomes_a_schedule(interval: str, seconds: int) -> None:
 def test_editing_a_job_keeps_the_others() -> None:
     other = "local: 101-0\n\ttarget n2\n\trate 10\n\tschedule mon..fri 22:00\n"
     text = jobs.set_job(jobs.set_job(other, 100, "n1", "n2", "*/5"), 100, "n1", "n3", "daily")
-    turned = jobs.read_jobs(jobs.turn_jobs(text, 100, "n1", "n2"))
+    turned = jobs.read_jobs(jobs.reverse_jobs(text, 100, "n1", "n2"))
     assert [(job.name, job.target, job.every) for job in turned] == [
         ("101-0", "n2", None),
         ("100-0", "n1", 300),

@@ -12,16 +12,16 @@ import pytest
 
 from clusterd.host.process_stat import read_stat
 from guests.cli import doctor
-from guests.qemu import allowed, places
-from guests.qemu.places import Places, write_record
+from guests.qemu import allowed, paths
+from guests.qemu.paths import HostPaths, write_record
 
 
 @pytest.fixture
 def facts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Return a healthy node n1, on which guest 100 runs with a disk in `disks`."""
-    monkeypatch.setattr(places, "ALLOWED", tmp_path / "allowed")
-    monkeypatch.setattr(Places, "run", tmp_path / "run")
-    allowed.write_allowed(places.ALLOWED, [str(tmp_path / "disks")])
+    monkeypatch.setattr(paths, "ALLOWED", tmp_path / "allowed")
+    monkeypatch.setattr(HostPaths, "run", tmp_path / "run")
+    allowed.write_allowed(paths.ALLOWED, [str(tmp_path / "disks")])
     for folder in ("disks/images/100", "run/100"):
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "disks/images/100/a.qcow2").touch()

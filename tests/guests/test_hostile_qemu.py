@@ -22,7 +22,7 @@ from guests.config.machine import parse_machine
 from guests.qemu import command_line, launcher, output, starter
 from guests.qemu.limits import compute_limits
 from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
-from guests.qemu.places import Places, Process
+from guests.qemu.paths import HostPaths, Process
 from guests.qemu.volumes import Image
 from guests.service.disk_transfer import read_nodes, read_sizes
 from tests.harness.waiting import wait_until
@@ -60,13 +60,13 @@ for name, attempt in {
 
 def test_the_limits_hold_without_systemd_and_without_the_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Python stands in for QEMU. It keeps its user, who may be the only one that can execute it."""
-    places, is_root = Places(tmp_path), os.geteuid() == 0
-    for folder in (places.run, places.state):
+    paths, is_root = HostPaths(tmp_path), os.geteuid() == 0
+    for folder in (paths.run, paths.state):
         folder.mkdir(parents=True)
     (tmp_path / "disk").write_bytes(bytes(512))
 
     def prepare(_: Path, opened: Any) -> Any:
-        console = launcher._keep(opened, launcher._open_log(places.console(1)))
+        console = launcher._keep(opened, launcher._open_log(paths.console(1)))
         modes = os.O_RDONLY, os.O_RDWR
         disk = Image(tuple(os.open(tmp_path / "disk", mode) for mode in modes), "raw", False, False)
         given = launcher.Descriptors({}, {"scsi0": launcher._keep_image(opened, disk)}, {}, console)
@@ -74,15 +74,15 @@ def test_the_limits_hold_without_systemd_and_without_the_service(tmp_path: Path,
 
     monkeypatch.setattr(launcher, "find_program", lambda _: sys.executable)
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    starting: Any = launcher.Launcher(places, None, lambda: None)  # type: ignore[arg-type]
-    os.waitpid(starting._spawn(places.run / "1", places.log(1), None, {}, prepare).pid, 0)
-    wait_until(lambda: b"create=" in places.console(1).read_bytes())
-    assert places.console(1).read_text().split()[1:] == [
+    starting: Any = launcher.Launcher(paths, None, lambda: None)  # type: ignore[arg-type]
+    os.waitpid(starting._spawn(paths.run / "1", paths.log(1), None, {}, prepare).pid, 0)
+    wait_until(lambda: b"create=" in paths.console(1).read_bytes())
+    assert paths.console(1).read_text().split()[1:] == [
         *("disk=ok", "beyond=EFBIG", "allocate=EPERM", "memory=ok", "more=ENOMEM", "connect=EPERM", "fast=EPERM"),
         *("address=EPERM", "persist=EPERM", "attach=EPERM"),
         "create=EROFS" if is_root else "create=ok",
     ]
-    for path in (places.console(1), places.log(1)):
+    for path in (paths.console(1), paths.log(1)):
         assert 0 < path.stat().st_size <= output.LIMIT
 
 

@@ -18,7 +18,7 @@ from guests.admin import image_import
 from guests.qemu import images
 from guests.qemu.images import ImageFile, NeedsOtherFile
 from guests.qemu.launcher import Launcher
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Volumes
 from tests.guests.site import needs_qemu
 from tests.harness.waiting import wait_until
@@ -27,9 +27,9 @@ MIB = 1 << 20
 CONTENT = b"\7" * 4096 + bytes(2 * MIB - 8192) + b"\5" * 4096
 HANGING = """
 import asyncio, pathlib, sys
-from guests.qemu import launcher, places
+from guests.qemu import launcher, paths
 async def main():
-    async with launcher.Launcher(places.Places(pathlib.Path(sys.argv[1])), None, int).launch_helper("a", {}):
+    async with launcher.Launcher(paths.HostPaths(pathlib.Path(sys.argv[1])), None, int).launch_helper("a", {}):
         print(flush=True)
         await asyncio.Event().wait()
 asyncio.run(main())
@@ -40,7 +40,7 @@ asyncio.run(main())
 def launcher(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Launcher:
     monkeypatch.chdir(tmp_path)
     Path("raw").write_bytes(CONTENT)
-    return Launcher(Places(tmp_path), Volumes(Places(tmp_path)), lambda: None)
+    return Launcher(HostPaths(tmp_path), Volumes(HostPaths(tmp_path)), lambda: None)
 
 
 def run(line: str) -> None:
@@ -87,7 +87,7 @@ def test_an_image_replaces_the_start_of_a_larger_one(launcher: Launcher, form: s
 def test_a_backing_file_is_refused_without_being_opened(launcher: Launcher, tmp_path: Path, form: str) -> None:
     run(f"qemu-img convert -O {form} raw base && qemu-img create -q -f {form} -F {form} -b $PWD/base image && rm base")
     with pytest.raises(UsageError, match="refers to other files"), ExitStack() as opened:
-        image_import.examine_image(Places(tmp_path), "image", opened)
+        image_import.examine_image(HostPaths(tmp_path), "image", opened)
 
 
 @pytest.mark.full
@@ -126,7 +126,7 @@ def test_the_reader_of_an_image_has_no_rights(launcher: Launcher, tmp_path: Path
     monkeypatch.setattr(images, "_add_source", look)
     Path("raw").chmod(0o600)
     with ExitStack() as opened:
-        assert image_import.examine_image(Places(tmp_path), "raw", opened).size == len(CONTENT)
+        assert image_import.examine_image(HostPaths(tmp_path), "raw", opened).size == len(CONTENT)
     assert [seen[key] for key in ("Uid:", "CapPrm:", "NoNewPrivs:", "Seccomp:")] == [str(NOBODY), "0" * 16, "1", "2"]
     assert seen["network"] != Path("/proc/self/ns/net").readlink()
 
@@ -136,7 +136,7 @@ def test_the_reader_of_an_image_has_no_rights(launcher: Launcher, tmp_path: Path
 def test_the_reader_ends_with_a_caller_that_is_killed(tmp_path: Path) -> None:
     with subprocess.Popen([sys.executable, "-c", HANGING, tmp_path], stdout=subprocess.PIPE) as caller:
         assert caller.stdout and caller.stdout.readline()
-        qemu = Places(tmp_path).process("a")
+        qemu = HostPaths(tmp_path).process("a")
         os.kill(caller.pid, signal.SIGKILL)
     assert qemu is not None
     wait_until(lambda: not qemu.exists())

@@ -105,7 +105,7 @@ def test_reset_and_stop(site: Site) -> None:
         file.seek(counter_disk().index(bytes.fromhex("80c230")))
         file.write(bytes.fromhex("b27890"))
     site.run("reset", vmid)
-    wait_until(lambda: b"xx" in site.places(1).console(vmid).read_bytes(), "a new boot")
+    wait_until(lambda: b"xx" in site.paths(1).console(vmid).read_bytes(), "a new boot")
     assert site.qemu(vmid, 1) == process
     assert site.run("stop", vmid)["changed"] and site.qemus(vmid) == []
 

@@ -9,7 +9,7 @@ import pytest
 
 from guests.cluster.majority import has_majority
 from guests.fencing import timing
-from guests.fencing.timing import Absences, Action, Silence, find_quorum_obstacles
+from guests.fencing.timing import Absences, Action, Isolation, find_quorum_obstacles
 
 OWNER, TICK = 1, 0.1
 WATCHDOG, FENCING = 5.0, 18.0
@@ -23,7 +23,7 @@ def simulate(seed: int) -> tuple[float, float]:
     of each change late.
     """
     chance = random.Random(seed)
-    patience, silence, absences = chance.choice((1, 10, 60)), Silence(0.0), Absences()
+    patience, silence, absences = chance.choice((1, 10, 60)), Isolation(0.0), Absences()
     ring, connected, majority = 0, True, True
     unread = [(0.0, "0", [1, 2, 3], True)]
     ended, asked = math.inf, 0.0
@@ -63,7 +63,7 @@ def test_the_simulation_finds_a_margin_that_is_too_short(monkeypatch: pytest.Mon
 
 def test_a_guest_is_paused_continues_or_is_killed() -> None:
     """A majority that returns after the patience, as after a suspend of the host, does not save it."""
-    silence, seen = Silence(0.0), []
+    silence, seen = Isolation(0.0), []
     for now, majority in ((1.0, True), (2.0, False), (10.9, True), (21.0, True)):
         silence.on_answer(now, now, majority)
         seen.append(silence.judge(10))

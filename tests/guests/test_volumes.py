@@ -10,7 +10,7 @@ import pytest
 from clusterd.client import ConfigRefused
 from guests.config.storage import Storages
 from guests.qemu import volumes as module
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Unavailable, Volumes
 from guests.service.copies import Copies, Copy
 from tests.guests.site import needs_qemu
@@ -21,15 +21,15 @@ DISK = STORAGES.volume("local:100/a.qcow2")
 
 
 @pytest.fixture
-def places(tmp_path: Path) -> Places:
-    Places(tmp_path).state.mkdir(parents=True)
-    return Places(tmp_path)
+def paths(tmp_path: Path) -> HostPaths:
+    HostPaths(tmp_path).state.mkdir(parents=True)
+    return HostPaths(tmp_path)
 
 
 @pytest.fixture
-def volumes(places: Places) -> Volumes:
-    Volumes(places).path(DISK).parent.mkdir(parents=True)
-    return Volumes(places)
+def volumes(paths: HostPaths) -> Volumes:
+    Volumes(paths).path(DISK).parent.mkdir(parents=True)
+    return Volumes(paths)
 
 
 @pytest.mark.parametrize("options", [("-F", "raw", "-b", "{}"), ("-o", "data_file={}")], ids=["backing", "data"])
@@ -47,7 +47,7 @@ def test_a_symbolic_link_is_not_followed(volumes: Volumes) -> None:
         volumes.open(DISK, direct=False, read_only=True)
 
 
-def test_a_merge_waits_for_a_storage_that_is_late(places: Places, volumes: Volumes, tmp_path: Path) -> None:
+def test_a_merge_waits_for_a_storage_that_is_late(paths: HostPaths, volumes: Volumes, tmp_path: Path) -> None:
     """Otherwise, the copy would count as merged, and all later changes would go onto the old blocks."""
     volumes.create(DISK.variant("copy"), 1 << 20)
     volumes.create(volumes.scratch(DISK, "delta"), 1 << 20)
@@ -55,9 +55,9 @@ def test_a_merge_waits_for_a_storage_that_is_late(places: Places, volumes: Volum
     subprocess.run(["qemu-io", "-c", "write -q -P 7 0 64k", delta], check=True)
     delta.parent.rename(tmp_path / "away")
     with pytest.raises(Unavailable):
-        Copies(places, volumes).install(100, Copy("g", 1, "", {str(DISK): 1 << 20}, "merge"), STORAGES)
+        Copies(paths, volumes).install(100, Copy("g", 1, "", {str(DISK): 1 << 20}, "merge"), STORAGES)
     (tmp_path / "away").rename(delta.parent)
-    Copies(places, volumes).promote(100, STORAGES)
+    Copies(paths, volumes).promote(100, STORAGES)
     subprocess.run(["qemu-io", "-c", "read -q -P 7 0 64k", volumes.path(DISK)], check=True)
     assert list(delta.parent.iterdir()) == [volumes.path(DISK)]
 

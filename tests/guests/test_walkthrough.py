@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from clusterd.lab import actions
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from tests.guests.site import needs_qemu
 from tests.harness.examples import examples
 from tests.harness.waiting import wait_until
@@ -33,7 +33,7 @@ def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path)
                 assert b"on n1" in console.stderr.readline()
                 continue
             if "lab down" in line:
-                qemu = Places(tmp_path / "lab/n2").process("100")
+                qemu = HostPaths(tmp_path / "lab/n2").process("100")
             done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
             assert done.returncode == 0, (line, done.stderr)
             if "migrate" in line:

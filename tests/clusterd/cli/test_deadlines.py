@@ -88,7 +88,7 @@ def test_a_command_ends_whenever_the_daemon_falls_silent(
         monkeypatch.setattr(os, "geteuid", lambda: 0)
     if "ctdb" in words:
         monkeypatch.setattr(os, "getppid", os.getpid)  # in a pid namespace, the parent may be init
-    monkeypatch.setattr("guests.cluster.calls._STARTING", 0.01)  # no service is running
+    monkeypatch.setattr("guests.cluster.calls._START_TIMEOUT", 0.01)  # no service is running
     monkeypatch.setattr(
         FakeBackend, "web_identity", lambda _: {"certificate": CERTIFICATE, "key": "", "authority": None}
     )

@@ -8,7 +8,7 @@ import pytest
 
 from clusterd.client import NoQuorum
 from guests.cluster.majority import require_majority
-from guests.fencing.timing import MARGIN, Absences, Action, Silence, find_quorum_obstacles
+from guests.fencing.timing import MARGIN, Absences, Action, Isolation, find_quorum_obstacles
 
 ALL, OTHERS = [1, 2, 3], [2, 3]
 
@@ -42,7 +42,7 @@ def test_the_count_starts_again_after_verdicts_were_missed() -> None:
 
 
 def test_no_guest_runs_before_the_first_answer() -> None:
-    assert Silence(0.0).judge(1) is Action.PAUSE
+    assert Isolation(0.0).judge(1) is Action.PAUSE
 
 
 def status(votes: list[int], present: int, arbiter: int = 0, flag: str = "Quorate") -> dict:

@@ -138,7 +138,7 @@ def test_systemd_gets_no_sign_of_life_while_a_killed_guest_has_not_ended(
     )
     monkeypatch.setattr("time.sleep", sleep)
     with pytest.raises(SystemExit):
-        guard.run_guard("socket", rack.n1.places, rack.log)
+        guard.run_guard("socket", rack.n1.paths, rack.log)
     assert rounds == ["realtime lock ready alive", "", "", "alive"]
 
 

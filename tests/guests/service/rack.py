@@ -30,7 +30,7 @@ from guests.config import jobs
 from guests.config.guest_file import guest_path
 from guests.config.protection import Protection, parse_protection, protection_path
 from guests.fencing.guard import Guard
-from guests.qemu.places import Places, Process, read_record, write_record
+from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.starter import Launch
 from guests.service import operations, power
 from guests.service.activity import Caller
@@ -77,7 +77,7 @@ class _Loop(asyncio.SelectorEventLoop):
         return work(*arguments)
 
 
-class _Places(Places):
+class _HostPaths(HostPaths):
     """The directories of a lab, with the rules of a real host."""
 
     in_lab = False
@@ -94,7 +94,7 @@ class Node:
     """
 
     def __init__(self, rack: Rack, daemon: FakeDaemon, folder: Path) -> None:
-        self._rack, self.daemon, self.name, self.places = rack, daemon, daemon.name, _Places(folder)
+        self._rack, self.daemon, self.name, self.paths = rack, daemon, daemon.name, _HostPaths(folder)
         self.watchdog, self.is_virtual, self.memory = "", False, 1024
         self.hooks = Hooks()
         self.warnings: list[str] = []
@@ -104,15 +104,15 @@ class Node:
         self._tasks: list[asyncio.Task[Any]] = []
         self._context = contextvars.copy_context()
         self._context.run(_node.set, self)
-        self.places.run.mkdir(parents=True)
-        self.places.state.mkdir()
+        self.paths.run.mkdir(parents=True)
+        self.paths.state.mkdir()
         self.restart_service()
 
     def restart_service(self) -> None:
         """Replace the service with one that knows only what is on disk. It has no supervisor yet."""
         for task in self._tasks:
             task.cancel()
-        self.host = Host("", self.places, self._rack.log, operations.on_request)
+        self.host = Host("", self.paths, self._rack.log, operations.on_request)
         self.host.cluster = self.host.exchange.cluster = self.daemon
         self.host.launcher.uses_systemd = True
         self.spawn(self.host.exchange.follow())
@@ -124,8 +124,8 @@ class Node:
             qemu.send(signal.SIGKILL)
         self._rack.wait(0.001)
         self.qemus.clear()
-        shutil.rmtree(self.places.run)
-        self.places.run.mkdir()
+        shutil.rmtree(self.paths.run)
+        self.paths.run.mkdir()
         self.restart_service()
 
     def supervise(self) -> None:
@@ -153,11 +153,11 @@ class Node:
 
     def patience(self, vmid: int = 100) -> int:
         """Return the patience that the guard knows."""
-        return read_record(self.places.run / str(vmid) / "patience") or 0
+        return read_record(self.paths.run / str(vmid) / "patience") or 0
 
     def path(self, volume: str) -> Path:
         storage, _, name = volume.partition(":")
-        root = self._rack.shared if storage == "shared" else self.places.lab / "guests/storage" / storage
+        root = self._rack.shared if storage == "shared" else self.paths.lab / "guests/storage" / storage
         return root / "images" / name
 
     def write(self, volume: str, content: str) -> None:
@@ -172,7 +172,7 @@ class Node:
     def keep_copy(self, content: str = "copied", **changes: Any) -> None:
         """Store a copy of the local disk of guest 100. changes: to its record."""
         self.write(f"{LOCAL}.copy", content)
-        write_record(self.places.record(100, "copy"), Copy("first", 500, UUID, {LOCAL: 512})._replace(**changes))
+        write_record(self.paths.record(100, "copy"), Copy("first", 500, UUID, {LOCAL: 512})._replace(**changes))
         self.restart_service()
 
     def start_guard(self) -> None:
@@ -187,7 +187,7 @@ class Node:
         return SimpleNamespace(quorum=lambda: self.daemon.read_quorum(), status=lambda: self.daemon.read_status())
 
     async def _guard(self) -> None:
-        guard = Guard(self.blocking_client(), self.places, self._rack.log)
+        guard = Guard(self.blocking_client(), self.paths, self._rack.log)
         while True:
             guard.enforce()
             await asyncio.sleep(GUARD_INTERVAL)
@@ -310,8 +310,8 @@ class Rack:
             "os.O_DIRECT": 0,  # not every file system has it
             "clusterd.host.kernel.open_process": lambda pid: os.dup(self.processes[pid].exit_handle),
             "clusterd.host.proxmox.is_installed": lambda: False,
-            "guests.qemu.places.Process.state": lambda process: self.processes[process.pid].state,
-            "guests.qemu.places.Process.send": lambda process, number: self.processes[process.pid].send(number),
+            "guests.qemu.paths.Process.state": lambda process: self.processes[process.pid].state,
+            "guests.qemu.paths.Process.send": lambda process, number: self.processes[process.pid].send(number),
             "guests.qemu.instance.Monitor": self._open_monitor,
             "guests.qemu.launcher._start_unit": self._start_qemu,
             "guests.qemu.launcher.find_program": str,

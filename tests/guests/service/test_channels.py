@@ -70,7 +70,7 @@ async def test_silent_and_wrong_connections_do_not_delay_the_one_with_the_token(
         accepting = asyncio.create_task(channels.accept_memory(listener, b"key", lambda: None))
         for one in reserved[:-2]:
             await channels.connect(one, "127.0.0.1", port)
-        async with asyncio.timeout(channels.SILENCE / 2):
+        async with asyncio.timeout(channels.CONNECTION_TIMEOUT / 2):
             assert await asyncio.get_running_loop().sock_recv(reserved[0], 1) == b""
             await channels.connect(reserved[-2], "127.0.0.1", port, b"wrong")
             await channels.connect(reserved[-1], "127.0.0.1", port, b"key")

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from clusterd.client import NoDaemon, NoQuorum, OutcomeUnknown, Timeout
-from guests.qemu.places import Places, read_record, write_record
+from guests.qemu.paths import HostPaths, read_record, write_record
 from guests.service import cold_start, power
 from guests.service.boot_list import read_boot_list, write_boot_list
 from guests.service.cold_start import start_after_boot
@@ -88,7 +88,7 @@ def test_a_guest_is_skipped_if_it_is_no_longer_wanted_at_its_turn(rack: Rack, fa
     else:
         rack.n1.call(power.stop)
     rack.wait(5)
-    assert (rack.launches, severities(rack), read_boot_list(rack.n1.places)) == ([101], [], [])
+    assert (rack.launches, severities(rack), read_boot_list(rack.n1.paths)) == ([101], [], [])
 
 
 def test_a_guest_that_arrives_during_the_boot_is_not_started(rack: Rack) -> None:
@@ -114,10 +114,10 @@ def test_no_guest_starts_in_local_mode(rack: Rack) -> None:
 
 def test_no_guest_starts_on_a_host_that_has_left_its_cluster(rack: Rack) -> None:
     rack.add_guest("onboot: 1")
-    write_boot_list(rack.n1.places, [100])
+    write_boot_list(rack.n1.paths, [100])
     rack.n1.daemon.standalone = True
     boot(rack)
-    assert (rack.launches, read_boot_list(rack.n1.places)) == ([], [])
+    assert (rack.launches, read_boot_list(rack.n1.paths)) == ([], [])
 
 
 def test_no_guest_starts_while_proxmox_ve_manages_them(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,30 +132,30 @@ def test_a_restarted_service_starts_only_what_is_left_of_the_list(rack: Rack, le
     """Guest 100 has switched itself off since the boot, and guest 99 is gone."""
     rack.add_guest("onboot: 1")
     rack.add_guest("onboot: 1", vmid=101)
-    write_boot_list(rack.n1.places, left)
+    write_boot_list(rack.n1.paths, left)
     boot(rack, 0.5)
     assert rack.launches == left[-1:]
 
 
 def test_a_service_with_nothing_left_to_start_does_not_wait_for_quorum(rack: Rack) -> None:
-    write_boot_list(rack.n1.places, [])
+    write_boot_list(rack.n1.paths, [])
     rack.cut(rack.n1)
     rack.n1.run(start_after_boot(rack.n1.host))
 
 
 def test_the_list_of_an_earlier_boot_is_ignored(rack: Rack) -> None:
-    places = rack.n1.places
-    write_boot_list(places, [100])
-    assert read_boot_list(places) == [100]
-    write_record(places.run / "boot", read_record(places.run / "boot") | {"boot": "earlier"})
-    assert read_boot_list(places) is None
+    paths = rack.n1.paths
+    write_boot_list(paths, [100])
+    assert read_boot_list(paths) == [100]
+    write_record(paths.run / "boot", read_record(paths.run / "boot") | {"boot": "earlier"})
+    assert read_boot_list(paths) is None
 
 
 def test_the_node_of_a_lab_boots_with_each_new_process_group(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
-    places, group = Places(rack.n1.places.lab), os.getpgid(0)
-    write_boot_list(places, [100])
+    paths, group = HostPaths(rack.n1.paths.lab), os.getpgid(0)
+    write_boot_list(paths, [100])
     monkeypatch.setattr("os.getpgid", lambda _: group + 1)
-    assert read_boot_list(places) is None
+    assert read_boot_list(paths) is None
 
 
 @pytest.mark.parametrize("error", [NoDaemon, NoQuorum, OutcomeUnknown, Timeout])
@@ -185,7 +185,7 @@ def test_the_attempts_become_rarer_and_end_if_a_disk_never_appears(rack: Rack, m
     before = rack.file().revision
     boot(rack, 60)
     assert rack.file().revision - before < 10  # each attempt touches the file
-    assert (severities(rack), read_boot_list(rack.n1.places)) == (["error"], [])
+    assert (severities(rack), read_boot_list(rack.n1.paths)) == (["error"], [])
 
 
 @pytest.mark.parametrize(
@@ -194,11 +194,11 @@ def test_the_attempts_become_rarer_and_end_if_a_disk_never_appears(rack: Rack, m
 def test_a_start_is_retried_only_if_its_obstacle_may_pass(rack: Rack, line: str, severity: str, left: list) -> None:
     rack.add_guest("onboot: 1", line)
     boot(rack)
-    assert (rack.launches, severities(rack), read_boot_list(rack.n1.places)) == ([], [severity], left)
+    assert (rack.launches, severities(rack), read_boot_list(rack.n1.paths)) == ([], [severity], left)
 
 
 def test_a_service_that_stops_leaves_its_list_to_the_next_one(rack: Rack) -> None:
     rack.add_guest("onboot: 1")
     rack.n1.host.is_stopping = True
     boot(rack)
-    assert (rack.launches, read_boot_list(rack.n1.places)) == ([], [100])
+    assert (rack.launches, read_boot_list(rack.n1.paths)) == ([], [100])

@@ -11,10 +11,10 @@ import pytest
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, OutcomeUnknown
 from guests.config.protection import Protection
 from guests.service import power
-from guests.service.departure import Wishes, migrate
+from guests.service.departure import MigrationOptions, migrate
 from tests.guests.service.rack import LOCAL, UUID, Rack, raising
 
-ONLINE = Wishes(online=True, max_pause=1.0, dry_run=False)
+ONLINE = MigrationOptions(online=True, max_pause=1.0, dry_run=False)
 DISK = {"0.raw": "original"}
 
 
@@ -27,7 +27,7 @@ def begin(rack: Rack) -> asyncio.Task[Any]:
     return rack.n1.spawn(migrate(rack.n1.host, rack.n1.user, 100, "n2", ONLINE))
 
 
-def move(rack: Rack, wishes: Wishes = ONLINE) -> None:
+def move(rack: Rack, wishes: MigrationOptions = ONLINE) -> None:
     try:
         rack.n1.call(migrate, "n2", wishes)
     finally:
@@ -205,7 +205,7 @@ def test_a_guest_with_a_qemu_is_refused_before_the_target_starts_one(
     start_guest(rack)
     spoil(rack)
     with pytest.raises(ClientError, match=obstacle):
-        move(rack, Wishes(online, max_pause=1.0, dry_run=False))
+        move(rack, MigrationOptions(online, max_pause=1.0, dry_run=False))
     assert (rack.owner(), rack.launches) == ("n1", [100])
 
 

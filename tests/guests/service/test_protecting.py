@@ -14,7 +14,7 @@ from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuor
 from clusterd.host.systemd import Notifier
 from guests.config.protection import MAX_PATIENCE, Protection
 from guests.fencing.timing import MARGIN
-from guests.qemu.places import Places
+from guests.qemu.paths import HostPaths
 from guests.service import guarding, power
 from guests.service.protecting import protect, unprotect
 from tests.guests.service.fake_qemu import FakeQemu
@@ -273,7 +273,7 @@ def test_a_lab_needs_no_watchdog_and_starts_one_guard_at_a_time(rack: Rack, monk
         return SimpleNamespace(pid=os.getpid())
 
     monkeypatch.setattr("subprocess.Popen", start)
-    rack.n1.host.places, rack.n1.watchdog, rack.n1.daemon.path = Places(rack.n1.places.lab), "it has none", "socket"
+    rack.n1.host.paths, rack.n1.watchdog, rack.n1.daemon.path = HostPaths(rack.n1.paths.lab), "it has none", "socket"
     counts = []
     for stand_in.state in ("S", "S", ""):
         rack.n1.run(guarding.start_guard(rack.n1.host))
@@ -286,7 +286,7 @@ def test_a_lab_starts_no_protected_guest_before_its_guard_is_ready(rack: Rack, m
     child = Mock(pid=os.getpid())
     monkeypatch.setattr("subprocess.Popen", lambda *_, **__: child)
     monkeypatch.setattr(guarding, "_START_TIMEOUT", 0.01)
-    rack.n1.host.places, rack.n1.daemon.path = Places(rack.n1.places.lab), "socket"
+    rack.n1.host.paths, rack.n1.daemon.path = HostPaths(rack.n1.paths.lab), "socket"
     with pytest.raises(Failed, match="guard"):
         rack.n1.run(guarding.start_guard(rack.n1.host))
     child.kill.assert_called_once()

@@ -55,7 +55,7 @@ def test_an_adopted_guest_is_not_started_again(rack: Rack) -> None:
 
 def test_the_key_of_an_interrupted_transfer_is_removed(rack: Rack) -> None:
     leave_qemu(rack)
-    (key := rack.n1.places.run / "100/keys/keys.psk").touch()
+    (key := rack.n1.paths.run / "100/keys/keys.psk").touch()
     adopt(rack)
     assert not key.exists()
 
@@ -148,7 +148,7 @@ def test_an_interrupted_arrival_succeeds_only_if_it_is_complete_and_first(
     if source_has_won:
         rack.move_file("n2")
     adopt(rack)
-    assert (rack.owner(), qemu.condition, rack.n1.places.recorded("arrival")) == (owner, afterwards, [])
+    assert (rack.owner(), qemu.condition, rack.n1.paths.recorded("arrival")) == (owner, afterwards, [])
     assert rack.n1.disks() == ({"0.raw": "received"} if owner == "n1" else {})
 
 
@@ -159,7 +159,7 @@ def test_an_interrupted_arrival_remains_undecided_while_its_qemu_does_not_answer
     Arrival("n2", rack.file().revision, []).save(rack.n1.host, 100)
     rack.n1.hooks["query-status"] = raising(QemuGone("no answer"))
     adopt(rack)
-    assert (qemu.condition, rack.n1.places.recorded("arrival")) == ("paused", [100])
+    assert (qemu.condition, rack.n1.paths.recorded("arrival")) == ("paused", [100])
 
 
 @pytest.mark.parametrize(

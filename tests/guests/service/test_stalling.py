@@ -7,7 +7,7 @@ import pytest
 from guests.config.protection import Protection
 from guests.service import power, recovery
 from guests.service.arrival import Arrival
-from guests.service.departure import Wishes, migrate
+from guests.service.departure import MigrationOptions, migrate
 from tests.guests.service.fake_qemu import FakeQemu
 from tests.guests.service.rack import Rack
 
@@ -28,7 +28,9 @@ def test_a_source_that_has_sent_everything_and_denies_it_is_killed(rack: Rack, c
     rack.start_protected()
     rack.n1.supervise()
     rack.n1.hooks["migrate"] = send_everything
-    rack.n1.spawn(migrate(rack.n1.host, rack.n1.user, 100, "n2", Wishes(online=True, max_pause=1.0, dry_run=False)))
+    rack.n1.spawn(
+        migrate(rack.n1.host, rack.n1.user, 100, "n2", MigrationOptions(online=True, max_pause=1.0, dry_run=False))
+    )
     rack.wait(1)
     assert (rack.owner(), rack.n1.condition(), rack.n2.condition()) == ("n2", "killed", "running")
 

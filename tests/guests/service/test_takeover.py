@@ -46,7 +46,7 @@ def test_a_guest_is_taken_only_after_the_check_was_confirmed(rack: Rack) -> None
     answer = check(rack.n2)
     assert (rack.owner(), answer["fenced"], answer["protected"], answer["copy_time"]) == ("n1", False, False, None)
     rack.n2.call(take, "n1", answer["confirm"])
-    assert (rack.owner(), rack.launches, rack.n2.places.recorded("arrival")) == ("n2", [], [])
+    assert (rack.owner(), rack.launches, rack.n2.paths.recorded("arrival")) == ("n2", [], [])
 
 
 def test_a_guest_is_not_taken_from_a_node_that_is_online(rack: Rack) -> None:

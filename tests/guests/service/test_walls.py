@@ -38,9 +38,9 @@ def content(folder: Path) -> dict[Path, str]:
     return {path: path.read_text() for path in folder.rglob("*") if path.is_file()}
 
 
-def allow_only(node: Node, *places: object) -> None:
-    node.places.allowed = node.places.lab / "allowed"
-    allowed.write_allowed(node.places.allowed, map(str, places))
+def allow_only(node: Node, *paths: object) -> None:
+    node.paths.allowed = node.paths.lab / "allowed"
+    allowed.write_allowed(node.paths.allowed, map(str, paths))
 
 
 @pytest.mark.parametrize("depth", [0, 1], ids=["images/100", "images"])

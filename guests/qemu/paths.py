@@ -1,4 +1,4 @@
-"""Defines the files that the service keeps on its host, and identifies the processes that they name.
+"""Defines the paths of the service's files on its host, and identifies the processes recorded in them.
 
     RUN/NAME/           one QEMU. NAME is the guest's number, or `NUMBER-disks` for a QEMU that only copies its disks
                         (`NUMBER-merge` and `import-PID` for those of images.py, which keep their `log` here)
@@ -39,7 +39,7 @@ class Process(NamedTuple):
     start: int
 
     def state(self) -> str:
-        """Return the state's letter in proc(5), or "" if the process has ended."""
+        """Return the process's state letter (proc(5)), or "" if it has exited."""
         with suppress(OSError):
             stat = read_stat(self.pid)
             # The main thread of a killed process ends first. Others may still be writing to a disk.
@@ -64,7 +64,7 @@ class Process(NamedTuple):
                 os.close(handle)
 
 
-class Places(NamedTuple):
+class HostPaths(NamedTuple):
     """The service's directories.
 
     lab: the directory of a lab's node, or None on a real host. It also holds the storages that are not shared.
@@ -108,7 +108,7 @@ class Places(NamedTuple):
         return Process(*found) if found and Process(*found).exists() else None
 
     def protected(self) -> Iterator[tuple[str, Process, int]]:
-        """Yield the name, the process and the patience of each protected guest that runs."""
+        """Yield the name, the process and the patience of each running protected guest."""
         for path in self.run.glob("*/patience"):
             if (patience := read_record(path)) and (process := self.process(path.parent.name)):
                 yield path.parent.name, process, patience
