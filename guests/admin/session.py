@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Protocol
 
@@ -70,13 +71,15 @@ class Session:
         """Run an operation on the node `name`, and return its result. quiet: report only warnings."""
         exchange, node = await self.join_group(), await tree.require_node(self.cluster, name)
         timeout = PROGRESS_TIMEOUT + (arguments.get("timeout") or 0)
-        reporters = {"warning": self.report.warn, "step": self.report, "progress": self.report.on_progress}
+        reporters: dict[str, Callable[[str], None]] = {"warning": self.report.warn}
+        if not quiet:
+            reporters |= {"step": self.report, "progress": self.report.on_progress}
         async with exchange.call(node, operation, describe_user(), **arguments) as call:
             self._calls.add(call)
             self.report.on_operations(len(self._calls))
             try:
                 while (message := await _receive(call, operation, timeout)).kind != "done":
-                    if message.kind in reporters and (message.kind == "warning" or not quiet):
+                    if message.kind in reporters:
                         reporters[message.kind](str(message.fields.get("text", "")))
                 return message.fields
             finally:
