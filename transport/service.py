@@ -15,7 +15,7 @@ order:
 Messages that arrive before the barrier passes are held back, except those for early services.
 
 To add a service, subclass Service, assign it a channel (clusterd/node/channels.py, docs/internals/wire-protocol.md) and
-add it to `Router.services` (clusterd/node/router.py). transport/groups.py is an example. If the new service reports
+add it to `Parts.services` (clusterd/node/parts.py). transport/groups.py is an example. If the new service reports
 events to the daemon, add them to `NodeEvent` (clusterd/node/events.py).
 """
 

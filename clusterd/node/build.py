@@ -11,6 +11,7 @@ from cfs.node_status.service import NodeStatus
 from cfs.replica import Replica
 from clusterd.config.schema import ClusterConfig
 from clusterd.node.node import Node
+from clusterd.node.parts import Parts
 from clusterd.reconfig.active_config import ActiveConfig, LoadConfig, LoadedConfig
 from clusterd.reconfig.context import NodeContext
 from clusterd.records.prepared import PreparedChanges
@@ -116,4 +117,4 @@ def build_node(
     active_config = ActiveConfig(loaded, load, keyring, objection, date, entropy, log)
     nodestatus = NodeStatus(me, config.votes, log)
     context = NodeContext(me, endpoint, votequorum, replica, nodestatus, active_config, entropy, log)
-    return Node(context, remembered.removals, remembered.prepared, remembered.trial, now)
+    return Node(Parts(context, remembered.removals, remembered.prepared, remembered.trial, now), log)

@@ -3,7 +3,7 @@
 Datagrams go to the endpoint (security, links, ring), which returns messages in total order. Each message goes to the
 service of its channel. Services return messages to multicast and events for the daemon. A change is proposed to a
 service, multicast, and delivered to this node as to any other. The caller gets its answer only after delivery.
-router.py connects the parts.
+parts.py creates the parts, and router.py moves messages between them.
 """
 
 from __future__ import annotations
@@ -14,14 +14,17 @@ from typing import Any
 from cfs.limits import FILES_LEVEL
 from cfs.tree.operations import Operation
 from clusterd.node import stop_request
-from clusterd.node.channels import CONFIG, GROUPS, STOP
-from clusterd.node.events import NodeEvent
+from clusterd.node.channels import CONFIG, GROUPS, QUORUM, STOP
+from clusterd.node.events import GroupRoom, NodeEvent
 from clusterd.node.leave import RingLeave
+from clusterd.node.parts import Parts
 from clusterd.node.router import Router
+from clusterd.node.tolerance import Tolerance
 from clusterd.reconfig.agreement import ChangeKind
-from transport.core import earliest, sooner
+from transport.core import Log, sooner
 from transport.endpoint import Transmit
 from transport.errors import NoQuorum, QueueFull
+from transport.events import ConfigurationChange
 from transport.ids import LinkId, NodeId
 from transport.link.events import Address
 from transport.link.reasons import PathReason
@@ -30,118 +33,152 @@ from transport.witness import RecoveryClaim
 DISK_WARNING_DELAY = 2.0
 """Seconds after which a starting node that is still waiting for its disk logs a warning."""
 
+GROUPS_BACKLOG = 1 << 19
+"""Bytes that may wait for the token before local group members have to pause. Enough for the next two token visits, and
+small enough not to delay writes or barriers queued behind them."""
+GROUPS_MESSAGES = 2000
+"""Messages that may wait for the token before local group members have to pause. All messages of a token visit are
+delivered at once, and this many block every member's event loop for about 20 ms."""
 
-class Node(Router):
+STATUS_BACKLOG = 1 << 16
+"""Bytes that may wait for the token before status values are held back. This limits how long they delay writes."""
+
+
+class Node:
     """Takes the inputs of one node, and returns its datagrams, events and next timeout."""
 
+    def __init__(self, parts: Parts, log: Log) -> None:
+        self.parts = parts
+        self.me = parts.me
+        self.endpoint = parts.endpoint
+        self.votequorum = parts.votequorum
+        self.replica = parts.replica
+        self.active_config = parts.active_config
+        self.node_status = parts.node_status
+        self.groups = parts.groups
+        self.device = parts.device
+        self.give_way = parts.give_way
+        self.agreement = parts.reconfig.agreement
+        self.trial_coordinator = parts.reconfig.trial_coordinator
+        self.key_rotation = parts.reconfig.key_rotation
+        self.router = Router(parts, self._on_own_message)
+        self.left = False
+        """True once the leave notice has been sent and the process may exit."""
+        self._events = parts.events
+        self._log = log
+        self._leave: RingLeave | None = None
+        self._disk_late_at: float | None = None  # when to warn that the disk has not answered
+        self._room_wanted = False  # a GroupRoom event is due once there is room
+        self._sender_waits = False  # a local sender waits for its message, which has not been delivered yet
+        self._answer_ready = False  # that message has been delivered since the last `poll_transmit`
+        self.node_status.ring_idle = self._is_ring_idle
+
     def start(self, now: float) -> None:
-        self._reconfig.start(now)
-        self._drain(CONFIG, now)
+        self.parts.reconfig.start(now)
+        self.router.drain(CONFIG, now)
         self._disk_late_at = now + DISK_WARNING_DELAY
         self.endpoint.start(now)
-        self._pump(now)
+        self._route_all(now)
 
     # -- input -----------------------------------------------------------------------------------------------
 
     def receive(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None:
         """Handle all datagrams that have arrived."""
-        self._check_lease(now)
-        if self._awaited:
+        self.router.check_lease(now)
+        if self._sender_waits:  # the message may be ordered now: deliver it before it is sealed (see `events_first`)
             self.endpoint.open_datagrams(datagrams, now)
             self.endpoint.order_waiting(now)
         else:
             self.endpoint.receive(datagrams, now)
             if self.endpoint.out and self.endpoint.events:
                 return  # the token must not wait for the services: `poll_transmit` continues when it has left
-        self._continue(now)
+        self._route(now)
 
     def on_refused(self, link: LinkId, address: Address, reason: PathReason, sure: bool, now: float) -> None:
         """See Endpoint.on_refused."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.endpoint.on_refused(link, address, reason, sure, now)
-        self._pump(now)
+        self._route_all(now)
 
     def on_too_big(self, link: LinkId, address: Address, size: int, sure: bool, now: float) -> None:
         """See Endpoint.on_too_big."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.endpoint.on_too_big(link, address, size, sure, now)
-        self._pump(now)
+        self._route_all(now)
 
     def set_link_down(self, link: LinkId, reason: str | None, now: float) -> None:
         """See Endpoint.set_link_disabled."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.endpoint.set_link_disabled(link, reason, now)
-        self._pump(now)
+        self._route_all(now)
 
     def on_file_written(self, receipt: int, now: float) -> None:
         """Handle the completion of a write that a Persist event requested."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         waited = not self.endpoint.running
-        self._reconfig.on_saved(receipt, now)
-        self._drain(CONFIG, now)
+        self.parts.reconfig.on_saved(receipt, now)
+        self.router.drain(CONFIG, now)
         self.endpoint.persisted(receipt, now)
         if waited and self.endpoint.running:
             if self._disk_late_at is None:
                 self._log.info("node: ring number saved to disk: joining the ring")
             self._disk_late_at = None
-        self._pump(now)
+        self._route_all(now)
 
     def on_disk_answers(self, answers: Sequence[tuple[int, str | None]], now: float) -> None:
         """Handle the completion or failure of the store's disk requests (see Replica.on_persisted)."""
-        self._check_lease(now)
-        self._pump_due |= not self.replica.steady
+        self.router.before_store_input(now)
         self.replica.on_persisted(answers, now)
-        self._continue(now, stored=True)
+        self._route(now, store_input=True)
 
     def on_device_input(self, handle: Callable[..., None], *arguments: Any) -> None:
         """Call a method of `device.client`, and handle the effects. The last argument is the time."""
         now: float = arguments[-1]
-        self._check_lease(now)
+        self.router.check_lease(now)
         handle(*arguments)
-        self._pump(now)
+        self._route_all(now)
 
     def propose(self, operation: Operation, now: float) -> None:
         """Propose a change to the tree. An Outcome event follows. Raises Refused if the change cannot be proposed."""
-        self._check_lease(now)
-        self._pump_due |= not self.replica.steady
+        self.router.before_store_input(now)
         self.replica.propose(operation, now)
-        self._continue(now, stored=True)
+        self._route(now, store_input=True)
 
     def request_lease(self, number: int, name: str, text: str, wait: bool, now: float) -> None:
         """Request a lease for a local process (see LeaseRequests.add_request). Raises BadArgument or NoQuorum."""
-        self._housekeeping.leases.add_request(number, name, text, wait, self.quorate(now))
-        self._pump(now)
+        self.parts.housekeeping.leases.add_request(number, name, text, wait, self.quorate(now))
+        self._route_all(now)
 
     def release_lease(self, number: int, now: float) -> None:
         """Release a lease, because its process no longer needs it or has exited."""
-        self._check_lease(now)
-        self._housekeeping.leases.remove_request(number)
-        self._pump(now)
+        self.router.check_lease(now)
+        self.parts.housekeeping.leases.remove_request(number)
+        self._route_all(now)
 
     def request_level(self, now: float) -> None:
         """Raise the store to FILES_LEVEL (cfs/limits.py) as soon as all nodes support it."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.replica.request_level(FILES_LEVEL, now)
-        self._pump(now)
+        self._route_all(now)
 
     def start_read(self, token: int, now: float) -> None:
         """Start a linearizable read. A ReadReady or ReadFailed event with this token follows."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.replica.start_read(token, now)
-        self._pump(now)
+        self._route_all(now)
 
     def change_config(self, text: bytes, now: float) -> bytes:
         """Propose a configuration to all members. Return the id of the later ChangeConcluded event. Raises Refused."""
         self.require_quorum(now)
         change_id = self.agreement.propose(ChangeKind.CONFIG, text)
-        self._pump(now)
+        self._route_all(now)
         return change_id
 
     def rotate_key(self, now: float) -> bytes:
         """Replace the cluster key. A ChangeConcluded event with the returned id follows. Raises Refused."""
         self.require_quorum(now)
         change_id = self.key_rotation.start(now)
-        self._pump(now)
+        self._route_all(now)
         return change_id
 
     def require_quorum(self, now: float) -> None:
@@ -153,62 +190,64 @@ class Node(Router):
         """Use the new addresses of host names, and check a proposed configuration that has waited for them."""
         self.trial_coordinator.update_addresses(now)
         self.agreement.judge_again()
-        self._pump(now)
+        self._route_all(now)
 
     def set_expected_votes(self, votes: int, now: float, for_good: bool = False) -> None:
         """Set the expected votes (see Votequorum.set_expected). Raises Refused with the reasons."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.votequorum.set_expected(votes, for_good)
-        self._pump(now)
+        self._route_all(now)
 
     def cancel_wait_for_all(self, now: float) -> None:
         """See Votequorum.cancel_wait_for_all. Raises Refused."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.votequorum.cancel_wait_for_all()
-        self._pump(now)
+        self._route_all(now)
 
     def recover(self, now: float, recorded: RecoveryClaim | None = None, arbiter_lost: bool = False) -> None:
         """Form a new ring to make this node's tree authoritative (see Replica.request_recovery). Raises Refused."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.replica.request_recovery(now, recorded, arbiter_lost)
         self.endpoint.srp.reform_ring("forced recovery of the store", now)
         self.endpoint.request_poll()
-        self._pump(now)
+        self._route_all(now)
 
     def repair_store(self, damage: str, now: float) -> None:
         """Replace the store's damaged files (see Replica.repair)."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.replica.repair(damage, now)
-        self._pump(now)
+        self._route_all(now)
 
     def set_value(self, key: str, data: bytes, now: float) -> None:
         """Publish a status value of this node (see NodeStatus.set_value). Raises BadArgument, TooLarge or QueueFull."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.node_status.set_value(key, data, now)
-        self._pump(now)
+        self._route_all(now)
 
     def write_log(self, time: int, user: str, tag: str, pid: int, priority: int, text: str, now: float) -> None:
         """Add an entry to the cluster log (see NodeStatus.write_log_entry). Raises BadArgument."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.node_status.write_log_entry(time, user, tag, pid, priority, text)
-        self._pump(now)
+        self._route_all(now)
 
     def renew_keys(self, now: float) -> None:
         """See Endpoint.renew_keys."""
-        self._check_lease(now)
+        self.router.check_lease(now)
         self.endpoint.renew_keys(now)
-        self._pump(now)
+        self._route_all(now)
 
     def request_stop(self, node: NodeId, reason: str, now: float) -> None:
         """Have a member stop, or this node. A StopRequested event follows on all members. Raises QueueFull.
 
         reason: for their logs.
         """
-        self._check_lease(now)
-        if self._outbox.waiting:  # otherwise, repeated requests would fill the memory while the ring is interrupted
+        self.router.check_lease(now)
+        if (
+            self.parts.outbox.waiting
+        ):  # otherwise, repeated requests would fill the memory while the ring is interrupted
             raise QueueFull("the ring has no room for a request to stop a node: try again")
-        self._outbox.send(STOP, stop_request.encode(node, reason))
-        self._pump(now)
+        self.parts.outbox.send(STOP, stop_request.encode(node, reason))
+        self._route_all(now)
 
     def leave(self, now: float) -> None:
         """Leave the ring cleanly. `left` becomes True once the leave notice has been sent.
@@ -217,37 +256,70 @@ class Node(Router):
         count. A stalled ring delays the departure by at most GOODBYE_WAIT seconds. Outcomes of pending writes are still
         reported if they arrive within OUTCOMES_WAIT seconds. New writes are refused.
         """
-        self._awaited = False  # the leave notice would replace frames that have been ordered, but not yet sealed
+        self._sender_waits = False  # the leave notice would replace frames that have been ordered, but not yet sealed
         self.replica.prepare_leave(now)
         self._leave = RingLeave(self.replica, self.votequorum.prepare_leave(), now)
-        self._pump(now)
-
-    @property
-    def removed(self) -> frozenset[NodeId]:
-        """The nodes that have been removed from the cluster and are still on record."""
-        return self._reconfig.removed
-
-    @property
-    def is_key_exposed(self) -> bool:
-        """True if a removed node may hold the current cluster key."""
-        return self._reconfig.key_rotation.is_due
+        self._route_all(now)
 
     def pump(self, now: float) -> None:
         """Handle the effects of calls that were made directly to `groups` or another part."""
-        self._check_lease(now)
-        self._pump(now)
+        self.router.check_lease(now)
+        self._route_all(now)
 
     def send_group_messages(self, awaited: bool, now: float) -> None:
         """Submit the messages that were passed to `groups`.
 
         awaited: True if it is a single message, for which its sender may be waiting (see `events_first`).
         """
-        self._check_lease(now)
-        self._awaited = awaited and self._leave is None and not self.endpoint.srp.backlog_bytes
-        self._drain(GROUPS, now)
-        if self._awaited:
+        self.router.check_lease(now)
+        self._sender_waits = awaited and self._leave is None and not self.endpoint.srp.backlog_bytes
+        self.router.drain(GROUPS, now)
+        if self._sender_waits:
             self.endpoint.order_waiting(now)
-        self._continue(now)
+        self._route(now)
+
+    # -- state -----------------------------------------------------------------------------------------------
+
+    def quorate(self, now: float) -> bool:
+        """Return True if this node has quorum now."""
+        self.router.check_lease(now)
+        return self.votequorum.quorate(now)
+
+    def predict_tolerance(self, now: float) -> Tolerance:
+        """Return the failures that the cluster tolerates now, as far as this node knows."""
+        return self.parts.predictor.predict(self.quorate(now))
+
+    @property
+    def configuration(self) -> ConfigurationChange | None:
+        """The most recently installed regular configuration."""
+        return self.router.configuration
+
+    @property
+    def removed(self) -> frozenset[NodeId]:
+        """The nodes that have been removed from the cluster and are still on record."""
+        return self.parts.reconfig.removed
+
+    @property
+    def is_key_exposed(self) -> bool:
+        """True if a removed node may hold the current cluster key."""
+        return self.parts.reconfig.key_rotation.is_due
+
+    def group_room(self) -> int:
+        """Return how many bytes local group members may send now. If the result is 0, a GroupRoom event follows later.
+
+        The result is 0 until the barrier has passed, because all members buffer earlier messages in limited memory.
+        """
+        room = 0
+        srp = self.endpoint.srp
+        if self.parts.sync.done and not self.parts.outbox.waiting and srp.backlog_messages < GROUPS_MESSAGES:
+            room = max(0, GROUPS_BACKLOG - srp.backlog_bytes)
+        self._room_wanted = not room
+        return room
+
+    def _is_ring_idle(self) -> bool:
+        """Return True if nothing but status values is waiting for the ring."""
+        free = self.parts.sync.done and not self.parts.outbox.waiting and self._leave is None
+        return free and self.endpoint.srp.backlog_bytes < STATUS_BACKLOG
 
     # -- output ----------------------------------------------------------------------------------------------
 
@@ -255,18 +327,18 @@ class Node(Router):
     def events_first(self) -> bool:
         """True if the only waiting event is a message for which its local sender waits.
 
-        It can be reported at once, while sealing it and sending it to the other nodes takes much longer.
+        The driver then reports it before sealing and sending it. For 200 kB, the sender waits 0.4 ms instead of 2.7.
         """
-        return self._awaited_delivered and len(self._events) == 1
+        return self._answer_ready and len(self._events) == 1
 
     def poll_transmit(self, now: float) -> Transmit | None:
-        self._awaited_delivered = False
+        self._answer_ready = False
         endpoint = self.endpoint
         out = endpoint.out.popleft() if endpoint.out else endpoint.poll_transmit(now)
         while out is None and endpoint.events:
             # A message sent while this node holds the token is ordered at once, so deliver it now, not with the next
             # packet. Repeat this for messages sent in response, because a node alone in its ring sends no packets.
-            self._continue(now)
+            self._route(now)
             out = endpoint.poll_transmit(now)
         if out is not None and endpoint.events and not endpoint.out:
             out.last = True
@@ -275,50 +347,70 @@ class Node(Router):
     def next_event(self) -> NodeEvent | None:
         return self._events.popleft() if self._events else None
 
+    # -- timeouts --------------------------------------------------------------------------------------------
+
     def next_timeout(self) -> float | None:
-        if not self._due_known:
-            self._due_known = True
-            self._due = earliest(
-                *(service.next_timeout() for service in self.services.values() if service is not self.replica),
-                self.snapshot_detector.next_timeout(),
-                self._housekeeping.next_timeout(),
-                self.give_way.next_timeout() if self.endpoint.running else None,
-                self._leave.next_timeout() if self._leave is not None else None,
-                self._disk_late_at,
-            )
-        return sooner(sooner(self._due, self.replica.next_timeout()), self.endpoint.next_timeout())
+        return sooner(self._timeout_above_endpoint(), self.endpoint.next_timeout())
+
+    def _timeout_above_endpoint(self) -> float | None:
+        due = self.router.next_timeout()
+        if self._leave is not None:
+            due = sooner(due, self._leave.next_timeout())
+        return due if self._disk_late_at is None else sooner(due, self._disk_late_at)
 
     def handle_timeout(self, now: float) -> None:
-        self._check_lease(now)
-        due = sooner(self._due, self.replica.next_timeout())
-        if self._due_known and (due is None or now < due):
-            self._endpoint_due(now)
-            self._continue(now)
+        self.router.check_lease(now)
+        due = self._timeout_above_endpoint()
+        if due is None or now < due:  # usually, only a ping or the token is due
+            self._handle_endpoint_timeout(now)
+            self._route(now)
             return
-        self._handle_due_services(now, early=False)
+        self.router.handle_service_timeouts(now, early=False)
         if self._disk_late_at is not None and now >= self._disk_late_at:
             self._disk_late_at = None
             self._log.warning("node: waiting for the disk to store the ring number; not joining the ring until it has")
         if self._leave is not None and self._leave.handle_timeout(now):
-            self._goodbye(now)
+            self._finish_leave(now)
         if self.endpoint.running and now >= self.give_way.next_timeout():
             self.give_way.handle_timeout(now)
-        past_due = self.snapshot_detector.next_timeout()
-        if past_due is not None and now >= past_due:
-            self._check_restored(now)
-        self._endpoint_due(now)
-        self._handle_due_services(now, early=True)
-        self._pump(now)
+        check_at = self.parts.snapshot_detector.next_timeout()
+        if check_at is not None and now >= check_at:
+            self.parts.check_restored(now)
+        self._handle_endpoint_timeout(now)
+        self.router.handle_service_timeouts(now, early=True)
+        self._route_all(now)
 
-    def _handle_due_services(self, now: float, early: bool) -> None:
-        for channel, service in self.services.items():
-            due = service.next_timeout() if service.early == early else None
-            if due is not None and now >= due:
-                service.handle_timeout(now)
-                if not early:
-                    self._drain(channel, now)
-
-    def _endpoint_due(self, now: float) -> None:
+    def _handle_endpoint_timeout(self, now: float) -> None:
         due = self.endpoint.next_timeout()
         if due is not None and now >= due:
             self.endpoint.handle_timeout(now)
+
+    # -- after an input --------------------------------------------------------------------------------------
+
+    def _route(self, now: float, store_input: bool = False) -> None:
+        """Route the effects of an input to the endpoint or the store. Poll all parts only if necessary."""
+        if not self.router.route_frequent(now, store_input) or self._room_wanted or self._leave is not None:
+            self._route_all(now)
+
+    def _route_all(self, now: float) -> None:
+        """Route the effects of any input. Then report new room for groups, and leave the ring if it is time."""
+        self.router.route_all(now)
+        if self._room_wanted and self.group_room():
+            self._events.append(GroupRoom())
+        srp = self.endpoint.srp
+        self.left = srp.left
+        if self._leave is not None and self._leave.may_leave(srp, self.parts.outbox):
+            self._finish_leave(now)
+
+    def _on_own_message(self) -> None:
+        if self._sender_waits:
+            self._sender_waits, self._answer_ready = False, True
+
+    def _finish_leave(self, now: float) -> None:
+        self._leave = None
+        self.replica.on_left(now)
+        self.votequorum.on_leave()
+        self.device.close(now)
+        self.router.drain(QUORUM, now)
+        self.endpoint.leave(now)
+        self._route_all(now)

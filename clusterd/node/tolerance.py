@@ -12,21 +12,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from cfs.replication.forecast import StoreForecast
 from cfs.replication.witness import DeviceVote
 from clusterd.node import arbiter_view, give_way, votes_view
 from clusterd.node.arbiter_view import ArbiterView, decode_view
+from clusterd.reconfig.context import NodeContext
 from quorum.device.types import Algorithm
 from quorum.device.witness import judge
 from quorum.messages import Flag
 from quorum.what_if import Numbers, QuorumForecast, Ring
 from transport.ids import NO_RING, NodeId
 from transport.witness import Reason, WitnessAnswer
-
-if TYPE_CHECKING:
-    from clusterd.node.router import Router
 
 ARBITER = 0
 """Stands for the arbiter among the nodes that fail."""
@@ -103,16 +100,16 @@ class _Arbiter:
 class TolerancePredictor:
     """Predicts for one node. The result is computed again only if something has changed that it depends on."""
 
-    def __init__(self, node: Router) -> None:
+    def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._facts: object = None
         self._tolerance = Tolerance()
         self._without_disks: tuple[object, bool] = None, False  # the facts, and the prediction
 
-    def predict(self, now: float) -> Tolerance:
-        """Return the failures that the cluster tolerates now, as far as this node knows."""
+    def predict(self, is_quorate: bool) -> Tolerance:
+        """Return the failures that the cluster tolerates. is_quorate: the verdict, with its lease checked."""
         node, config = self._node, self._node.active_config.config
-        is_quorate, store = node.quorate(now), node.replica.forecast()
+        store = node.replica.forecast()
         quorum = node.votequorum.status()
         if not is_quorate or store is None or store.stores.ring != quorum.verdict.ring_id:
             return Tolerance(arbiter=None if config.device is None else False, obstacle=Obstacle.NO_WRITES)

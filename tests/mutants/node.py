@@ -25,7 +25,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "messages-before-the-barrier",
         NODE,
-        "        elif self.sync.done:\n            self._deliver(delivery, now)\n",
+        "        elif self._sync.done:\n            self._deliver(delivery, now)\n",
         "        elif channel:\n            self._deliver(delivery, now)\n",
         ("Q3", *GROUPS, "no exception"),
         "Messages of a configuration are delivered before its verdict.",

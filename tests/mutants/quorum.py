@@ -19,8 +19,8 @@ MUTANTS: list[Mutant] = [
         "A process that was paused reports its last verdict without checking the lease.",
         also=(
             (
-                "clusterd/node/router.py",
-                '        """Return True if this node has quorum now."""\n        self._check_lease(now)\n',
+                "clusterd/node/node.py",
+                '        """Return True if this node has quorum now."""\n        self.router.check_lease(now)\n',
                 '        """Return True if this node has quorum now."""\n',
             ),
         ),

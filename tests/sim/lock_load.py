@@ -119,7 +119,7 @@ class LockLoad:
         if host.node is None or host.paused:
             return False
         host.node.quorate(host.now())  # applies the verdict's lease, as every input does (Q4)
-        return request.number in host.node._housekeeping.leases._requests
+        return request.number in host.node.parts.housekeeping.leases._requests
 
     # -- events of the hosts ---------------------------------------------------------------------------------
 

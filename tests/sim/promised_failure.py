@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from clusterd.node.tolerance import ARBITER, Tolerance, TolerancePredictor
+from clusterd.node.tolerance import ARBITER, Tolerance
 from tests.sim.checkers import predictions
 from tests.sim.checkers.predictions import Experiment
 from tests.sim.cluster import Cluster
@@ -54,7 +54,7 @@ def run(cluster: Cluster) -> int:
 def predict(cluster: Cluster, nodes: Sequence[NodeId]) -> dict[NodeId, Tolerance]:
     """Return the predictions of those nodes that are running."""
     hosts = [cluster.hosts[node] for node in nodes]
-    return {host.me: TolerancePredictor(host.node).predict(host.now()) for host in hosts if host.node is not None}
+    return {host.me: host.node.predict_tolerance(host.now()) for host in hosts if host.node is not None}
 
 
 def fail(

@@ -32,7 +32,6 @@ from clusterd.control.responses.status import Node as NodeShape
 from clusterd.health.verdict import VerdictSummary
 from clusterd.node.give_way import Notice
 from clusterd.node.node import Node
-from clusterd.node.tolerance import TolerancePredictor
 from clusterd.server.handlers.cluster_problems import ClusterProblems
 from clusterd.server.handlers.device import device_column, device_status
 from transport.ids import NO_RING, RingId
@@ -73,7 +72,6 @@ class NodeViews:
         self._now = now
         self._wall = wall
         self._loop = loop
-        self._predictor = TolerancePredictor(node)
         self._verified: Verification | None = None
         self._verdict = VerdictSummary()
         self.problems = ClusterProblems(node, version, status=self.status, now=now, unix_time=self.unix_time)
@@ -286,7 +284,7 @@ class NodeViews:
             "build": build(),
             "qdevice": self.device(),
         }
-        tolerance = self._predictor.predict(self._now())
+        tolerance = self._node.predict_tolerance(self._now())
         status["may_fail"] = {"nodes": list(tolerance.nodes), "arbiter": tolerance.arbiter}
         status["tolerance"] = {
             "count": tolerance.count,

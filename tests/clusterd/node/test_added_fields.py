@@ -78,7 +78,7 @@ def test_fields_of_a_later_version_are_ignored(decode: Callable[[bytes], Any], d
 def test_a_member_with_a_later_barrier_state_keeps_its_vote(monkeypatch: pytest.MonkeyPatch) -> None:
     """Three nodes, one of which sends additional fields at the barrier, become quorate with all votes."""
     memory = MemoryCluster(3)
-    for service in [one for one in memory.hosts[3].node.services.values() if one.name]:
+    for service in [one for one in memory.hosts[3].node.parts.services.values() if one.name]:
         original = service.sync_state
         monkeypatch.setattr(service, "sync_state", lambda original=original: original() + b"a later field")
     memory.run(3.0)

@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from clusterd.node.events import GroupRoom
-from clusterd.node.router import GROUPS_BACKLOG, GROUPS_MESSAGES
+from clusterd.node.node import GROUPS_BACKLOG, GROUPS_MESSAGES
 from quorum.events import Verdict
 from tests.clusterd.memory import MemoryCluster
 from transport.events import ConfigurationChange
@@ -191,7 +191,7 @@ def test_held_messages_are_delivered_before_the_next_configuration() -> None:
     memory.run(2.0)
     join_group(memory, 1)
     node = memory.hosts[1].node
-    node.sync.done = False  # as if the barrier of this ring had not passed yet
+    node.parts.sync.done = False  # as if the barrier of this ring had not passed yet
     node.groups.multicast(GROUP, 1, b"held")
     memory.run_action(1, lambda: node.pump(memory.now))
     memory.run(0.2)

@@ -356,4 +356,4 @@ def test_an_expired_lock_is_removed_soon_after_quorum_returns() -> None:
 def test_a_cluster_without_locks_and_leases_needs_no_timer() -> None:
     """No timer for leases or locks is set in a cluster that has none."""
     memory = make_cluster()
-    assert [host.node._housekeeping.next_timeout() for host in memory.hosts.values()] == [None] * 3
+    assert [host.node.parts.housekeeping.next_timeout() for host in memory.hosts.values()] == [None] * 3

@@ -78,7 +78,7 @@ def test_messages_on_an_unknown_channel_are_counted_and_ignored() -> None:
         memory.hosts[1].node.endpoint.submit(bytes((number,)) + b"of a later version")
     memory.run_action(1, lambda: memory.hosts[1].node.pump(memory.now))
     memory.run(0.5)
-    assert old.unknown_channel == 2
+    assert old.router.unknown_channel == 2
     assert old.quorate(memory.now)
 
 

@@ -92,7 +92,11 @@ def test_a_single_false_reporter_stops_no_node() -> None:
         report_falsely(memory, 2, victim)
     memory.run(4 * REPORT_DELAY)
     assert not restore_events(memory, 1) and not restore_events(memory, 3)
-    assert memory.hosts[1].node.snapshot_detector.reporters == {2} == memory.hosts[3].node.snapshot_detector.reporters
+    assert (
+        memory.hosts[1].node.parts.snapshot_detector.reporters
+        == {2}
+        == memory.hosts[3].node.parts.snapshot_detector.reporters
+    )
     assert verdicts(memory, (1, 2, 3)) == [True, True, True]
 
 
@@ -116,4 +120,4 @@ def test_a_restarted_node_gets_no_report() -> None:
     memory.boot(1, ring_seq=10_000)
     memory.run(3.0)
     assert verdicts(memory, (1, 2, 3)) == [True, True, True]
-    assert not memory.hosts[1].node.snapshot_detector.reporters
+    assert not memory.hosts[1].node.parts.snapshot_detector.reporters

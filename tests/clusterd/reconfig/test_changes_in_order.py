@@ -40,7 +40,7 @@ def test_a_proposal_is_judged_by_the_change_before_it() -> None:
     author.propose(ChangeKind.CONFIG, second)
     order_messages()
     for payload in order:
-        node._deliver(Delivery(1, bytes((CONFIG,)) + payload, ring, 1), memory.now)
+        node.router._deliver(Delivery(1, bytes((CONFIG,)) + payload, ring, 1), memory.now)
     memory.run_action(1, lambda: node.pump(memory.now))
     memory.run(1.0)
     assert node.active_config.config.text == first

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from clusterd.control.errors import SentInPart
-from clusterd.node.router import GROUPS_BACKLOG
+from clusterd.node.node import GROUPS_BACKLOG
 from clusterd.server.handlers import group_senders
 from tests.clusterd.server.handlers.group_world import Direct, G, World, message_data, turns
 from transport.errors import BadArgument, NoQuorum, QueueFull, TooLarge

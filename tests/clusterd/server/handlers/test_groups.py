@@ -105,7 +105,7 @@ async def test_a_process_can_join_a_group_only_once() -> None:
 async def test_the_number_of_pending_joins_is_limited() -> None:
     """A process that joins and leaves in a loop cannot fill the queue for the ring."""
     world = World(1, settled=False)
-    world.memory.hosts[1].node.sync.done = False
+    world.memory.hosts[1].node.parts.sync.done = False
     for _ in range(MAX_LOCAL_MEMBERS):
         world.groups[1].join_group(b"crmd", 10, lambda event: None)(Reason.LEAVE)
     with pytest.raises(QueueFull, match="4096 joins"):
