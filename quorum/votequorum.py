@@ -37,7 +37,7 @@ from quorum.options import MAX_VOTES, QuorumOptions, check, configured_expected
 from quorum.rate_limited_log import RateLimitedLog
 from quorum.votes import objection_to_expected, objection_to_votes, threshold
 from quorum.what_if import ClusterState, Numbers, QuorumForecast
-from transport.core import Log, Timers, earliest
+from transport.core import Log, Timers, sooner
 from transport.errors import BadArgument, Refused, WireError
 from transport.events import ConfigurationChange
 from transport.ids import NO_RING, NodeId, RingId
@@ -444,7 +444,7 @@ class Votequorum(Service):
     def next_timeout(self) -> float | None:
         # Votes can count without a lease: because of an external device, or until the timer for the ring expires.
         due = self._reported.quorate or (self._reported.by_votes and self._timers.get("ring") is None)
-        return earliest(self._timers.next(), self._until if due and self._until < math.inf else None)
+        return sooner(self._timers.next(), self._until if due and self._until < math.inf else None)
 
     def handle_timeout(self, now: float) -> None:
         self._log.now = self._verdict_log.now = now

@@ -35,6 +35,7 @@ from cfs.tree.operations import TreeChange
 from transport.core import Log
 from transport.errors import Refused
 from transport.io.failures import log_failure
+from transport.io.repeat import Repeater
 
 _T = TypeVar("_T")
 HISTORY = "history.db"
@@ -78,7 +79,7 @@ class History:
         self._bytes = self._versions = 0  # overwritten since the last write
         self._revision = 0  # of the tree
         self._written_revision = 0  # the tree's revision at the last write
-        self._timer: asyncio.TimerHandle | None = None
+        self._writes: Repeater | None = None  # runs from a change until everything is recorded
         self._writing: Future[None] | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop, revision: int | None, loaded: Sequence[TreeChanged]) -> None:
@@ -118,8 +119,9 @@ class History:
             last.moves += moves
         else:
             self._batches.append(self._batch_of(event))
-        if self._timer is None:
-            self._timer = self._loop.call_later(INTERVAL, self._on_timer)
+        if self._writes is None:
+            self._writes = Repeater(self._loop)
+            self._writes.every(INTERVAL, self._on_timer)
 
     def _batch_of(self, event: TreeChanged) -> HistoryBatch:
         changes = event.changes
@@ -138,15 +140,16 @@ class History:
         self._run(replace)
 
     def _on_timer(self) -> None:
-        self._timer = None
-        if self._writing is None or self._writing.done():  # otherwise, the disk is slow
-            busy = self._is_busy()
-            self._write_collected()
-            if not busy:
-                if not self._backlog:
-                    return
-                self._writing = self._run(partial(self._record_backlog, seconds=INTERVAL / 2, rests=True))
-        self._timer = self._loop.call_later(INTERVAL, self._on_timer)
+        if self._writing is not None and not self._writing.done():  # the disk is slow
+            return
+        busy = self._is_busy()
+        self._write_collected()
+        if busy:
+            return
+        if self._backlog:
+            self._writing = self._run(partial(self._record_backlog, seconds=INTERVAL / 2, rests=True))
+        else:
+            self.stop()
 
     def _is_busy(self) -> bool:
         return self._revision - self._written_revision > BUSY_CHANGES
@@ -160,9 +163,9 @@ class History:
 
     def stop(self) -> None:
         """Stop the timer. The event loop must call this if another thread is going to call `close`."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._writes is not None:
+            self._writes.stop()
+            self._writes = None
 
     def close(self) -> None:
         """Write the collected changes, and record the backlog, which an older version would ignore. Blocks."""

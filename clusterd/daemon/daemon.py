@@ -24,7 +24,6 @@ from cfs.events import Outcome, ReadFailed, ReadReady, StatusChanged, TreeChange
 from cfs.io.discarded import DiscardedItem
 from cfs.io.history import HISTORY, History
 from cfs.io.store import Store
-from cfs.limits import LEVEL
 from cfs.log.disk_requests import (
     AppendLog,
     Checkpoint,
@@ -32,11 +31,11 @@ from cfs.log.disk_requests import (
     ProbeDisk,
     ReplaceStore,
     StoreHealth,
+    StoreImage,
     TruncateTail,
 )
 from cfs.node_status.service import EntryLogged, ValueChanged
-from clusterd import __version__, build
-from clusterd.auth import web_users
+from clusterd import __version__
 from clusterd.auth.credentials import read_authority
 from clusterd.compat.ipc.server import IpcServer
 from clusterd.compat.programs import CompatServices
@@ -45,6 +44,7 @@ from clusterd.config.schema import ClusterConfig, NodeSelector
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.log_kinds import LogKind
 from clusterd.control.responses.files import Quarantined
+from clusterd.control.responses.programs import Programs
 from clusterd.control.responses.status import Cut, Verification
 from clusterd.daemon import local_mode, state_files
 from clusterd.daemon.address_book import AddressBook
@@ -57,8 +57,6 @@ from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import change_votes
-from clusterd.health import running_version
-from clusterd.health.running_version import RunningVersion
 from clusterd.host import interfaces, network_card, proxmox
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
@@ -71,25 +69,13 @@ from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, LoadedCo
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import AddressesChanged, TrialEnded, TrialStarted
 from clusterd.records import key_files, removed_nodes
-from clusterd.server.admission import guesses, known_addresses
-from clusterd.server.admission.admission import Admission
-from clusterd.server.admission.arbiter_check import ArbiterCheck
-from clusterd.server.admission.device_votes import DeviceVotes
-from clusterd.server.admission.ended_sessions import EndedSessions
-from clusterd.server.admission.login import Login
-from clusterd.server.admission.member_query import StatusValues
-from clusterd.server.admission.network import MemberMeasurement
-from clusterd.server.admission.node_adapter import NodeCluster, status_values
-from clusterd.server.admission.password_check import PasswordCheck
-from clusterd.server.admission.used_codes import UsedCodes
 from clusterd.server.connections.server import ControlServer
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from clusterd.server.handlers.operations import OPERATIONS
-from clusterd.server.handlers.record import Record
 from clusterd.server.handlers.status import NodeViews
 from clusterd.state import cluster_log_file
 from clusterd.state.cluster_log_file import ClusterLogFile
-from clusterd.state.damage import ENDED_SESSIONS, KNOWN_ADDRESSES, USED_CODES, mark_lost_store, save_copies
+from clusterd.state.damage import mark_lost_store, save_copies
 from clusterd.state.node_paths import NodePaths
 from clusterd.state.unfinished_join import UnfinishedJoin
 from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send, StartTls
@@ -106,6 +92,7 @@ from transport.io.driver import Driver
 from transport.io.failures import log_failure
 from transport.io.files import DiscardingWriter, FileWriter, read_state_file
 from transport.io.fork import ForkWatch, has_generation_id
+from transport.io.repeat import Repeater
 from transport.io.sockopts import SocketTrouble
 from transport.io.udp import UdpSockets
 from transport.link.events import Address
@@ -148,9 +135,9 @@ class Daemon:
         self.local = options.local is not None
         self.config_name = str(options.config)
         self._files = files
-        self._authority = read_authority(files.config.gids, proxmox.GROUP if proxmox.is_installed() else None, log)
-        self.group = self._authority.group
-        self._log = log
+        self.authority = read_authority(files.config.gids, proxmox.GROUP if proxmox.is_installed() else None, log)
+        self.group = self.authority.group
+        self.log = self._log = log
         self._notify = notifier
         self._watch = watch
         self._stop = asyncio.Event()
@@ -166,195 +153,18 @@ class Daemon:
 
         ready: called once the node is running, before systemd is notified.
         """
-        self._loop = loop = asyncio.get_running_loop()
-        loop.set_exception_handler(self._on_loop_error)
-        # Start the only helper thread before the loop gets real-time priority. Later, the loop would have to wait until
-        # the new thread, with ordinary priority, gets a processor.
-        helper = ThreadPoolExecutor(1, "helper")
-        helper.submit(lambda: None)  # without a job, the executor has no thread
-        loop.set_default_executor(helper)
-        options, config = self._options, self._files.config
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._stop.set)
-        loop.add_signal_handler(signal.SIGHUP, lambda: None)  # ignored while the configuration is being read
-        book = AddressBook(options.state, self._log)
-        loader = ConfigLoader(
-            loop,
-            NodeSelector(id=config.me),
-            options.config,
-            book,
-            lambda: self._driver.call_core(node.on_names_resolved),
-        )
-        local = options.local
-        if local is None:  # in local mode there are no peers, and there may be no resolver
-            await loader.resolve_names(config)
-        resolve = loader.resolve(config)
-        options.state.mkdir(mode=0o750, parents=True, exist_ok=True)
-        if local is None:
-            mark_lost_store(options.state, self._files.identity)
-        elif not local.empty_tree:
-            mark_lost_store(options.state, None)
-        self._store = Store(options.state / "store")
-        image = self._store.open()
-        self.history = History(self._store.root / HISTORY, self._log)
-        if image.message:
-            (self._log.debug if image.fresh else self._log.warning)(f"store: {image.message}")
-        if local is None:
-            self._keyring = key_files.restore_keyring(
-                self._files.key, read_state_file(options.state / key_files.NAME, self._log)
-            )
-            remembered = state_files.read_state(options.state, image, self._log)
-            save_copies(options.state, self._files.identity, self._keyring, self._log)
-        else:
-            local_mode.check_store(image, local, config, self._store.root)
-            for line in local_mode.START_WARNINGS:
-                self._log.warning(line.format(config.name_of(config.me)))
-            self._keyring, remembered = key_files.restore_keyring(self._files.key, None), SavedNode(store=image)
-        now = clock()
-        self.node = node = build_node(
-            LoadedConfig(config, resolve),
-            loader.load,
-            private_key=self._files.identity,
-            keyring=self._keyring,
-            remembered=remembered,
-            date=lambda: int(time.time()),
-            entropy=os.urandom,
-            now=now,
-            log=self._log,
-            alone=local is not None,
-        )
-        self._driver: Driver[NodeEvent] = Driver(
-            loop, node, self._on_event, self._on_clock_jump, self._watch.on_late_timer
-        )
-        self._arbiter = ArbiterConnection(loop, node, self._driver, book, self._log)
-        self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
-        self._views.arbiter_address = lambda: self._arbiter.address
-        self.handlers = NodeHandlers(loop, node, self._driver, self._views, self)
-        self._frequent: dict[type, Callable[[Any], None]] = {
-            GroupMessage: self.handlers.processes.on_message,
-            AppendLog: self._store.submit,
-            MarkCommit: self._store.submit,
-            Outcome: self.handlers.on_outcome,
-            TreeChanged: self._on_tree_changed,
-        }
-        """Handlers of the events of each message and write. These events do not concern `programs`."""
-        self.programs = CompatServices(node, self.handlers, self._log)
-        self.programs.authority = self._authority
-        self.programs.change_votes = partial(change_votes, options.socket)
-        self.handlers.list_programs = self.programs.describe
-        self._event_log = EventLog(
-            node, self._log, self._notify, self.handlers.on_event, self._write_history, loop.call_later
-        )
-        self._cluster_log = ClusterLogFile(options.state / cluster_log_file.NAME, node.node_status, self._log)
-        self._cluster_log.load()
-        if local is None:
-            self._cluster_log.start(loop)
-        self._writer: FileWriter | DiscardingWriter
-        self._writer = DiscardingWriter(loop) if local is not None else FileWriter(loop, self._on_write_error)
-        self._state_files = StateFiles(self._writer, options.state, options.config, options.key)
-        receive = self._driver.on_datagrams
-        if config.busy_poll:
-            receive = BusyPoll(loop, config.busy_poll, receive)
-        self._sockets = UdpSockets(
-            loop, {} if local is not None else self._bindings(resolve), receive, self._on_socket_trouble
-        )
-        self._driver.attach(self._sockets)
-        self._watch_generation()
-        cuts = os.environ.get("CLUSTERD_LAB_CUTS")
-        if options.lab and cuts:  # these cuts apply from the first datagram on
-            from clusterd.lab.cuts import read_cuts
-
-            self.set_cuts(read_cuts(cuts))
-        self._store.start(loop, self._on_disk)
-        replica = node.replica
-        intact = image.health is StoreHealth.OK
-        self.history.start(loop, replica.state.revision if intact else None, replica.take_loaded_changes())
-        repair = partial(self._driver.call_core, node.repair_store)
-        self._verifier = StoreVerifier(self._store.root, replica, repair, self._views.on_verified, self._log)
-        self._verifier.start()
-        self.handlers.record = Record(
-            self.handlers.local.write_log,
-            self._log,
-            self._authority,
-            lambda path: replica.state.get(path) is not None,
-            time.monotonic,
-            loop.call_later,
-        )
-        self.programs.record = self.handlers.record.add
-        self._server = ControlServer(
-            self.handlers,
-            OPERATIONS,
-            options.socket,
-            self._log,
-            lab=options.lab,
-            authority=self._authority,
-            record=self.handlers.record,
-        )
-        await self._server.start()
-        self._programs_server = IpcServer(loop, options.socket, self.programs, self._driver.after_events, self._log)
-        self._programs_server.start()
-        loop.add_signal_handler(signal.SIGHUP, self._on_hangup)
-
-        def publish(key: str, data: bytes) -> None:
-            self._driver.call_core(node.set_value, key, data)
-
-        def encode_addresses() -> bytes:
-            if not options.lab:
-                return interfaces.encode_usable()
-            config = node.active_config.config
-            return interfaces.encode_lab_addresses(min(config.transport.nodes[config.me].addresses.items())[1])
-
-        values = status_values(loop, node, publish, self._log)
-        self._measuring = MemberMeasurement(values, self.handlers.network)
-        self.handlers.arbiter_check = ArbiterCheck(values)
-        cluster = NodeCluster(node, self.handlers, self._measuring, self._keyring)
-        passwords = self._make_password_check(values)
-        self.handlers.admission = Admission(cluster, time.monotonic, time.time, self._log, passwords)
-        saved = read_state_file(options.state / ENDED_SESSIONS, self._log)
-        ended = EndedSessions(values, time.time, partial(self._state_files.write, ENDED_SESSIONS), saved)
-        login = Login(cluster, passwords, ended, time.time)
-        self.handlers.login = self._server.users = login
-        self._quarantine = QuarantineReader(options.socket)
-        self._periodic = PeriodicTasks(
-            loop,
-            admission=self.handlers.admission,
-            device_votes=DeviceVotes(cluster, time.monotonic, self._log),
-            unsettled=self._unfinished_join,
-            config=lambda: node.active_config.config,
-            abandon_join=self._abandon_join,
-            exists=self.handlers.may_change,
-            own_certificate=self.handlers.read_own_certificate,
-            values={
-                interfaces.ADDRESSES: encode_addresses,
-                network_card.SPEEDS: network_card.encode_speeds,
-                web_users.TOKEN_USES: login.encode_token_uses,
-                guesses.KEY: passwords.guesses.encode,
-                known_addresses.KEY: passwords.known.encode,
-            },
-            publish=publish,
-            report=self._views.problems.set_own,
-            state=options.state,
-            socket=options.socket,
-            log=self._log,
-        )
-        self._driver.call_core(node.start)
-        self._send_heartbeat()
-        if local is None:
-            book.start_saving(self._state_files.write)
-            self._following_names = log_failure(
-                loop.create_task(loader.follow_names(lambda: node.active_config.config))
-            )
-        self.handlers.local.host_metrics.start(self._log)
-        self.handlers.local.clock_report.start()
-        self.handlers.local.link_report.start()
-        ended.publish()
-        passwords.used.publish()  # before the version, without which other nodes wait for this list
-        publish(running_version.KEY, RunningVersion(self.version, time.time(), LEVEL, build()).encode())
-        self._views.problems.start(loop, publish, self._log)
+        self._prepare_loop()
+        resolve = await self._resolve_names()
+        saved = self._load_state()
+        self._build_node(resolve, saved)
+        self._create_writers()
+        self._create_handlers()
+        self._open_network(resolve)
+        self._start_store(saved.store)
+        await self._open_local_sockets()
+        self._start_node()
         ready()
-        if local is None:
-            self._state_files.save_last_config(config)
-        self._notify.ready(f"node {config.me}: {'local mode' if local is not None else 'forming a ring'}")
+        self._report_ready()
         try:
             await self._stop.wait()
         finally:
@@ -363,18 +173,199 @@ class Daemon:
             os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
         return 0
 
-    def _make_password_check(self, values: StatusValues) -> PasswordCheck:
-        """Return the check of passwords, with the used codes and known addresses from the disk."""
-        state, write = self._options.state, self._state_files.write
-        addresses, codes = (read_state_file(state / name, self._log) for name in (KNOWN_ADDRESSES, USED_CODES))
-        return PasswordCheck(
-            guesses.Guesses(values, time.time),
-            known_addresses.KnownAddresses(values, partial(write, KNOWN_ADDRESSES), addresses),
-            UsedCodes(values, partial(write, USED_CODES), codes),
-            time.monotonic,
-            time.time,
-            self.handlers.local.log_as_daemon,
+    def _prepare_loop(self) -> None:
+        self._loop = loop = asyncio.get_running_loop()
+        loop.set_exception_handler(self._on_loop_error)
+        # Start the only helper thread before the loop gets real-time priority. Later, the loop would have to wait until
+        # the new thread, with ordinary priority, gets a processor.
+        helper = ThreadPoolExecutor(1, "helper")
+        helper.submit(lambda: None)  # without a job, the executor has no thread
+        loop.set_default_executor(helper)
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._stop.set)
+        loop.add_signal_handler(signal.SIGHUP, lambda: None)  # ignored while the configuration is being read
+
+    async def _resolve_names(self) -> Resolve:
+        """Return the addresses of all nodes."""
+        config = self._files.config
+        self._address_book = AddressBook(self._options.state, self._log)
+        self._loader = ConfigLoader(
+            self._loop,
+            NodeSelector(id=config.me),
+            self._options.config,
+            self._address_book,
+            lambda: self._driver.call_core(self.node.on_names_resolved),
         )
+        if not self.local:  # in local mode there are no peers, and there may be no resolver
+            await self._loader.resolve_names(config)
+        return self._loader.resolve(config)
+
+    def _load_state(self) -> SavedNode:
+        """Read the store, the keys and the state files. In local mode, read only the store."""
+        state, local, files = self._options.state, self._options.local, self._files
+        state.mkdir(mode=0o750, parents=True, exist_ok=True)
+        if local is None:
+            mark_lost_store(state, files.identity)
+        elif not local.empty_tree:
+            mark_lost_store(state, None)
+        self._store = Store(state / "store")
+        image = self._store.open()
+        self.history = History(self._store.root / HISTORY, self._log)
+        if image.message:
+            (self._log.debug if image.fresh else self._log.warning)(f"store: {image.message}")
+        if local is not None:
+            local_mode.check_store(image, local, files.config, self._store.root)
+            for line in local_mode.START_WARNINGS:
+                self._log.warning(line.format(files.config.name_of(files.config.me)))
+            self.keyring = key_files.restore_keyring(files.key, None)
+            return SavedNode(store=image)
+        self.keyring = key_files.restore_keyring(files.key, self.read_state(key_files.NAME))
+        saved = state_files.read_state(state, image, self._log)
+        save_copies(state, files.identity, self.keyring, self._log)
+        return saved
+
+    def _build_node(self, resolve: Resolve, saved: SavedNode) -> None:
+        """Create the node, and the objects that drive and describe it."""
+        loop, now = self._loop, clock()
+        self.node = node = build_node(
+            LoadedConfig(self._files.config, resolve),
+            self._loader.load,
+            private_key=self._files.identity,
+            keyring=self.keyring,
+            remembered=saved,
+            date=lambda: int(time.time()),
+            entropy=os.urandom,
+            now=now,
+            log=self._log,
+            alone=self.local,
+        )
+        self._driver: Driver[NodeEvent] = Driver(
+            loop, node, self._on_event, self._on_clock_jump, self._watch.on_late_timer
+        )
+        self._arbiter = ArbiterConnection(loop, node, self._driver, self._address_book, self._log)
+        self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
+        self._views.arbiter_address = lambda: self._arbiter.address
+
+    def _create_writers(self) -> None:
+        """Load the cluster log, and prepare to write it and the state files. Local mode writes neither."""
+        loop, options = self._loop, self._options
+        self._cluster_log = ClusterLogFile(options.state / cluster_log_file.NAME, self.node.node_status, self._log)
+        self._cluster_log.load()
+        if not self.local:
+            self._cluster_log.start(loop)
+        self._writer = DiscardingWriter(loop) if self.local else FileWriter(loop, self._on_write_error)
+        self._state_files = StateFiles(self._writer, options.state, options.config, options.key)
+
+    def _create_handlers(self) -> None:
+        """Create the receivers of the node's events: for clients, for programs of corosync, and for the log."""
+        loop, node = self._loop, self.node
+        self.handlers = handlers = NodeHandlers(loop, node, self._driver, self._views, self)
+        self._frequent: dict[type, Callable[[Any], None]] = {
+            GroupMessage: handlers.processes.on_message,
+            AppendLog: self._store.submit,
+            MarkCommit: self._store.submit,
+            Outcome: handlers.on_outcome,
+            TreeChanged: self._on_tree_changed,
+        }
+        """Handlers of the events of each message and write. These events do not concern `programs`."""
+        self.programs = CompatServices(node, handlers, self._log)
+        self.programs.authority = self.authority
+        self.programs.change_votes = partial(change_votes, self._options.socket)
+        self.programs.record = handlers.record.add
+        self._event_log = EventLog(
+            node, self._log, self._notify, handlers.on_event, self._write_history, loop.call_later
+        )
+        self._quarantine = QuarantineReader(self._options.socket)
+
+    def _open_network(self, resolve: Resolve) -> None:
+        loop, busy_poll = self._loop, self._files.config.busy_poll
+        receive = self._driver.on_datagrams
+        if busy_poll:
+            receive = BusyPoll(loop, busy_poll, receive)
+        bindings = {} if self.local else self._bindings(resolve)
+        self._sockets = UdpSockets(loop, bindings, receive, self._on_socket_trouble)
+        self._driver.attach(self._sockets)
+        self._watch_generation()
+        cuts = os.environ.get("CLUSTERD_LAB_CUTS")
+        if self._options.lab and cuts:  # these cuts apply from the first datagram on
+            from clusterd.lab.cuts import read_cuts
+
+            self.set_cuts(read_cuts(cuts))
+
+    def _start_store(self, image: StoreImage) -> None:
+        """Start the store's worker, the history of the tree, and the regular check of the store's files."""
+        self._store.start(self._loop, self._on_disk)
+        replica = self.node.replica
+        intact = image.health is StoreHealth.OK
+        self.history.start(self._loop, replica.state.revision if intact else None, replica.take_loaded_changes())
+        repair = partial(self._driver.call_core, self.node.repair_store)
+        self._verifier = StoreVerifier(self._store.root, replica, repair, self._views.on_verified, self._log)
+        self._verifier.start()
+
+    async def _open_local_sockets(self) -> None:
+        """Start serving clients and programs of corosync, and accept SIGHUP."""
+        socket = self._options.socket
+        self._server = ControlServer(
+            self.handlers,
+            OPERATIONS,
+            socket,
+            self._log,
+            lab=self._options.lab,
+            authority=self.authority,
+            users=self.handlers.login,
+            record=self.handlers.record,
+        )
+        await self._server.start()
+        self._programs_server = IpcServer(self._loop, socket, self.programs, self._driver.after_events, self._log)
+        self._programs_server.start()
+        self._loop.add_signal_handler(signal.SIGHUP, self._on_hangup)
+
+    def _start_node(self) -> None:
+        """Start the node, and everything that repeats while it runs."""
+        self._periodic = self._start_periodic_tasks()
+        self._driver.call_core(self.node.start)
+        self._notify.start_watchdog(Repeater(self._loop))  # never stopped, because the shutdown may take seconds
+        if not self.local:
+            self._address_book.start_saving(self._state_files.write)
+            following = self._loader.follow_names(lambda: self.node.active_config.config)
+            self._following_names = log_failure(self._loop.create_task(following))
+        self._reports = Repeater(self._loop)
+        self.handlers.start(self._reports)
+
+    def _start_periodic_tasks(self) -> PeriodicTasks:
+        handlers = self.handlers
+        return PeriodicTasks(
+            self._loop,
+            admission=handlers.admission,
+            device_votes=handlers.device_votes,
+            unsettled=self._unfinished_join,
+            config=lambda: self.node.active_config.config,
+            abandon_join=self._abandon_join,
+            exists=handlers.may_change,
+            own_certificate=handlers.read_own_certificate,
+            values={
+                interfaces.ADDRESSES: self._encode_addresses,
+                network_card.SPEEDS: network_card.encode_speeds,
+                **handlers.login_values,
+            },
+            publish=handlers.local.publish,
+            report=self._views.problems.set_own,
+            state=self._options.state,
+            socket=self._options.socket,
+            log=self._log,
+        )
+
+    def _encode_addresses(self) -> bytes:
+        if not self._options.lab:
+            return interfaces.encode_usable()
+        config = self.node.active_config.config
+        return interfaces.encode_lab_addresses(min(config.transport.nodes[config.me].addresses.items())[1])
+
+    def _report_ready(self) -> None:
+        config = self._files.config
+        if not self.local:
+            self._state_files.save_last_config(config)
+        self._notify.ready(f"node {config.me}: {'local mode' if self.local else 'forming a ring'}")
 
     def _abandon_join(self) -> None:
         """Stop, so that `run` restores the state that this host had before it tried to join."""
@@ -412,10 +403,7 @@ class Daemon:
             self._following_names.cancel()
         await self._server.close()
         self._arbiter.close()
-        self.handlers.local.host_metrics.close()
-        self.handlers.local.clock_report.close()
-        self.handlers.local.link_report.close()
-        self._views.problems.close()
+        self._reports.stop()
         self._driver.close()
         self._sockets.close()
         if self._forks is not None:
@@ -491,10 +479,7 @@ class Daemon:
             case LeaseUpdate():
                 self.handlers.local_leases.on_lease_event(event)
             case ValueChanged():
-                self.handlers.local.on_value_changed(event)
-                self._measuring.on_value_changed(event)
-                self.handlers.arbiter_check.on_value_changed(event)
-                self.handlers.login.on_value_changed(event)
+                self.handlers.on_value_changed(event)
             case EntryLogged():
                 self._cluster_log.append(event.node, event.entry)
                 self.handlers.local.on_logged(event)
@@ -571,7 +556,7 @@ class Daemon:
         self.handlers.on_tree_change()  # copies of the tree also contain this node's name
 
     def _on_keys(self, event: KeysChanged) -> None:
-        self._state_files.write_keys(self._keyring)
+        self._state_files.write_keys(self.keyring)
         self._event_log.on_keys(event)
 
     def _on_socket_trouble(self, trouble: SocketTrouble) -> None:
@@ -591,7 +576,7 @@ class Daemon:
     def _on_write_error(self, path: Path, reason: str) -> None:
         self._log.error(f"cannot write {path}: {reason}; retrying every second")
 
-    # -- configuration ---------------------------------------------------------------------------------------
+    # -- configuration, and services for the handlers --------------------------------------------------------
 
     def read_config(self) -> bytes:
         """Return the content of the configuration file. Raises ClusterError."""
@@ -599,6 +584,17 @@ class Daemon:
             return self._options.config.read_bytes()
         except OSError as error:
             raise ClusterError(f"cannot read {self._options.config}: {error.strerror}") from error
+
+    def read_state(self, name: str) -> bytes | None:
+        """See DaemonServices.read_state."""
+        return read_state_file(self._options.state / name, self._log)
+
+    def write_state(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
+        """See DaemonServices.write_state."""
+        self._state_files.write(name, data, done)
+
+    def list_programs(self) -> Programs:
+        return self.programs.describe()
 
     def send_probes(self, link: LinkId, address: Address, run: list[bytes]) -> None:
         """Send network measurement datagrams from the port that the cluster uses."""
@@ -700,8 +696,3 @@ class Daemon:
         text = f"virtual machine was restored from a memory snapshot (detected by {', '.join(reporters)})"
         self._log.warning(f"{text}: restarting from disk")
         os._exit(1)
-
-    def _send_heartbeat(self) -> None:
-        if self._notify.watchdog_interval is not None:
-            self._notify.alive()
-            self._loop.call_later(self._notify.watchdog_interval, self._send_heartbeat)

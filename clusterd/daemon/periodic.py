@@ -28,6 +28,7 @@ from clusterd.state.unfinished_join import UnfinishedJoin
 from transport.core import Log
 from transport.errors import ClusterError
 from transport.io.failures import log_failure
+from transport.io.repeat import Repeater
 
 RENEWAL_INTERVAL = 86400.0
 """Seconds between certificate checks."""
@@ -96,19 +97,19 @@ class PeriodicTasks:
         self._log = log
         self._renew_at = loop.time() + RENEWAL_DELAY
         self._task: asyncio.Task[None] | None = None
-        self._timer = loop.call_later(min(FIRST_CHECK, CHECK_INTERVAL), self._on_timer)
+        self._checks = Repeater(loop)
+        self._checks.every(CHECK_INTERVAL, self._on_timer, first=min(FIRST_CHECK, CHECK_INTERVAL))
 
     def nodes_changed(self) -> None:
         """Check the certificates soon, because a node was added or removed, or has a new address."""
         self._renew_at = min(self._renew_at, self._loop.time() + RENEWAL_DELAY)
 
     def close(self) -> None:
-        self._timer.cancel()
+        self._checks.stop()
         if self._task is not None:
             self._task.cancel()
 
     def _on_timer(self) -> None:
-        self._timer = self._loop.call_later(CHECK_INTERVAL, self._on_timer)
         if self._task is None or self._task.done():
             self._task = log_failure(self._loop.create_task(self._run_due()))
 

@@ -8,7 +8,6 @@ prove nothing, because the clock may have been set back since.
 
 from __future__ import annotations
 
-from asyncio import AbstractEventLoop, TimerHandle
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import NamedTuple
@@ -50,36 +49,7 @@ def read_reports(lines: Iterable[tuple[float, str]]) -> ReportedClock | None:
     return ReportedClock(version, max(ahead[-_ENOUGH:]) if len(ahead) >= _ENOUGH else None) if version else None
 
 
-class ClockReport:
-    """Sends this node's reports from `start` until `close`."""
-
-    def __init__(
-        self,
-        loop: AbstractEventLoop,
-        version: Callable[[], str],
-        node: Callable[[], str],
-        set_value: Callable[[str, bytes], None],
-        wall: Callable[[], float],
-    ) -> None:
-        """Prepare to send reports.
-
-        version:   returns clusterd's version.
-        node:      returns this node's name.
-        set_value: sets a status value; may raise Refused.
-        wall:      returns Unix time.
-        """
-        self._loop = loop
-        self._version = version
-        self._node = node
-        self._set_value = set_value
-        self._wall = wall
-        self._timer: TimerHandle | None = None
-
-    def start(self) -> None:
-        self._timer = self._loop.call_later(INTERVAL, self.start)
-        with suppress(Refused):  # this node's other status values have used up the available space
-            self._set_value(f"{PREFIX}{KEY}{self._node()}", f"{self._version()}:{self._wall():.3f}".encode())
-
-    def close(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+def publish_clock(set_value: Callable[[str, bytes], None], node: str, version: str, unix_time: float) -> None:
+    """Send one report for the node with this name. set_value: sets a status value; may raise Refused."""
+    with suppress(Refused):  # this node's other status values have used up the available space
+        set_value(f"{PREFIX}{KEY}{node}", f"{version}:{unix_time:.3f}".encode())

@@ -7,7 +7,6 @@ published within INTERVAL, and other figures, such as latencies, every REFRESH s
 from __future__ import annotations
 
 import struct
-from asyncio import AbstractEventLoop, TimerHandle
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple, cast, get_args
@@ -68,7 +67,7 @@ def decode(data: bytes) -> list[ReportedLink]:
 
 
 class LinkReport:
-    """Publishes this node's report from `start` until `close`.
+    """Publishes this node's report.
 
     rows:      returns the paths.
     unix_time: converts a time on the cores' clock to Unix time.
@@ -77,28 +76,21 @@ class LinkReport:
 
     def __init__(
         self,
-        loop: AbstractEventLoop,
         rows: Callable[[], list[PathRow]],
         unix_time: Callable[[float], float],
         set_value: Callable[[str, bytes], None],
     ) -> None:
-        self._loop = loop
         self._rows = rows
         self._unix_time = unix_time
         self._set_value = set_value
         self._states: list[tuple[int, int, str, bool]] = []
         self._refresh_at = 0.0
-        self._timer: TimerHandle | None = None
 
-    def start(self) -> None:
-        self._timer = self._loop.call_later(INTERVAL, self.start)
-        rows, now = self._rows(), self._loop.time()
+    def publish_if_due(self, now: float) -> None:
+        """Publish the report if a state has changed, or after REFRESH seconds. Must be called every INTERVAL."""
+        rows = self._rows()
         states = [(row.peer, row.link, row.state, row.active) for row in rows]
         if states != self._states or now >= self._refresh_at:
             with suppress(Refused):  # this node's other status values have used up the available space
                 self._set_value(KEY, encode(rows, self._unix_time))
                 self._states, self._refresh_at = states, now + REFRESH
-
-    def close(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()

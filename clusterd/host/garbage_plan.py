@@ -15,6 +15,8 @@ import gc
 import time
 from collections.abc import Callable
 
+from transport.io.repeat import Repeater
+
 WORK = 0.008
 """Seconds of work between two collections of young objects. In that time, a transfer creates up to 1,000 objects."""
 CHECK = 60.0
@@ -42,7 +44,7 @@ class GarbagePlan:
         self._used = cpu_time()  # at the last check
         self._full_at = 0.0  # no full collection before this time
         self._postponed = 0
-        loop.call_later(CHECK, self._check)
+        Repeater(loop).every(CHECK, self._check)
 
     def on_work(self, seconds: float) -> None:
         """Count the duration of a callback of the loop. Never collects before it returns."""
@@ -55,7 +57,6 @@ class GarbagePlan:
         gc.collect(1 if gc.get_count()[1] >= gc.get_threshold()[1] else 0)
 
     def _check(self) -> None:
-        self._loop.call_later(CHECK, self._check)
         before, self._used = self._used, self._cpu_time()
         if self._loop.time() < self._full_at:
             return

@@ -12,6 +12,8 @@ import struct
 from collections import deque
 from collections.abc import Iterable
 
+from transport.io.repeat import Repeater
+
 
 class Notifier:
     """Sends notifications to the service manager, if there is one. Never blocks and never raises."""
@@ -71,6 +73,11 @@ class Notifier:
 
     def alive(self) -> None:
         self._send("WATCHDOG=1", keep=False)
+
+    def start_watchdog(self, tasks: Repeater) -> None:
+        """Call `alive` now and then regularly, if the service has a watchdog."""
+        if self.watchdog_interval is not None:
+            tasks.every(self.watchdog_interval, self.alive, first=0)
 
     def close(self) -> None:
         if self._socket is not None:

@@ -34,6 +34,7 @@ from clusterd.mount.kernel_connection import KernelConnection
 from transport.core import Log
 from transport.errors import Refused
 from transport.io.failures import log_failure
+from transport.io.repeat import Repeater
 
 DEFAULT_MOUNT = Path("/etc/pve")
 REPORT_DELAY = 5.0
@@ -74,7 +75,7 @@ class Mount:
         self._kernel: KernelConnection | None = None
         following = loop.create_task(self._session.follow())
         following.add_done_callback(self._on_follow_ended)
-        self._feed_watchdog()
+        self._notify.start_watchdog(Repeater(loop))
         await self._wait_for_tree()
         if not self._stopping.is_set():
             descriptor = await loop.run_in_executor(None, mounting.mount, directory, "clusterd", True)
@@ -166,11 +167,6 @@ class Mount:
     def _on_notified(self, token: int) -> None:
         self._system.on_notified(token)
         self._pump()
-
-    def _feed_watchdog(self) -> None:
-        if self._notify.watchdog_interval is not None:
-            self._notify.alive()
-            asyncio.get_running_loop().call_later(self._notify.watchdog_interval, self._feed_watchdog)
 
 
 def _gid(name: str, log: Log) -> int:

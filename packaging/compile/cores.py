@@ -26,6 +26,7 @@ LEFT_OUT = (
     "transport/io/failures.py",
     "transport/io/files.py",
     "transport/io/fork.py",
+    "transport/io/repeat.py",  # renames a function
     "transport/io/sockopts.py",
     "transport/io/waiters.py",  # see WRITE_PATH
     "quorum/options.py",  # the simulator needs its annotations, and a compiled `Mapping[int, int]` is only Mapping

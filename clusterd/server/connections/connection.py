@@ -32,6 +32,7 @@ from clusterd.server.connections.session import Session
 from clusterd.server.connections.subscriptions import Subscription
 from clusterd.server.connections.uploads import PIECE_BYTES, Contents
 from transport.errors import ClusterError
+from transport.io.repeat import Repeater
 
 if TYPE_CHECKING:
     from clusterd.server.connections.server import ControlServer
@@ -83,7 +84,7 @@ class Connection(asyncio.Protocol):
         self._recorded: dict[int, OnAnswer] = {}  # the unanswered requests that belong in the record
         self._greeted = False
         self._session: Session | None = None  # of the user for whom the process acts
-        self._next_check: asyncio.TimerHandle | None = None
+        self._session_checks: Repeater | None = None
         self._leased = False  # used for a lease: a command that runs as another user may have inherited the socket
         self._open = False
         self._reading = True
@@ -143,8 +144,8 @@ class Connection(asyncio.Protocol):
         self._drained.set()
         if self._deadline is not None:
             self._deadline.cancel()
-        if self._next_check is not None:
-            self._next_check.cancel()
+        if self._session_checks is not None:
+            self._session_checks.stop()
         self._requests.cancel_all()
         for ident in list(self._recorded):
             self._record(ident, {})
@@ -336,12 +337,12 @@ class Connection(asyncio.Protocol):
             return errors.make("DENIED", *_NOT_FORWARDED, self._node.node_id)
         if self._server.users is not None and isinstance(credential, str):
             self._session = Session(self._server.users, credential)
-            self._watch_session()
+            self._session_checks = Repeater(self._server.loop)
+            self._session_checks.every(CHECK_INTERVAL, self._watch_session, first=0)
         return self._check_user()
 
     def _watch_session(self) -> None:
         """End silent streams and pending requests with their session."""
-        self._next_check = self._server.loop.call_later(CHECK_INTERVAL, self._watch_session)
         if (self._subscriptions or self._requests) and self._session is not None and self._session.has_ended():
             self._end_session(errors.make("DENIED", *_LOGGED_OUT, self._node.node_id))
 

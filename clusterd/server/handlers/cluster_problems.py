@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from asyncio import AbstractEventLoop, TimerHandle
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
@@ -16,6 +15,7 @@ from clusterd.server.handlers.device import device_status
 from clusterd.server.handlers.onsets import Onsets
 from transport.core import Log
 from transport.errors import Refused
+from transport.io.repeat import Repeater
 from transport.link.reasons import PathCode
 from transport.link.status import PathRow
 
@@ -68,11 +68,12 @@ class ClusterProblems:
         self._updates = 0
         self._published = b""
         self._logged: set[str] = set()
-        self._timer: TimerHandle | None = None
 
-    def start(self, loop: AbstractEventLoop, set_value: Callable[[str, bytes], None], log: Log) -> None:
+    def start(self, tasks: Repeater, set_value: Callable[[str, bytes], None], log: Log) -> None:
         """Update the list now, and then every second. set_value: sets a status value; may raise Refused."""
-        self._timer = loop.call_later(INTERVAL, self.start, loop, set_value, log)
+        tasks.every(INTERVAL, lambda: self._publish(set_value, log), first=0)
+
+    def _publish(self, set_value: Callable[[str, bytes], None], log: Log) -> None:
         data = self.update()
         if data != self._published:
             with suppress(Refused):  # this node's other status values have used up the available space
@@ -82,10 +83,6 @@ class ClusterProblems:
             if text not in self._logged:
                 self._logged.add(text)
                 log.warning(f"duplicates: {text}")
-
-    def close(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
 
     def set_own(self, check: str, problem: Problem | None) -> None:
         """Set this node's problem for one check, or None if there is none."""

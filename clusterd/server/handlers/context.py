@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from cfs.io.discarded import DiscardedItem
 from cfs.io.history import History
 from cfs.replication.availability import LEAVING
+from clusterd.auth.credentials import Authority
 from clusterd.control.responses.files import Quarantined
+from clusterd.control.responses.programs import Programs
 from clusterd.control.responses.status import Cut, Verification
 from clusterd.node.node import Node
 from clusterd.server.handlers.pending_changes import PendingChanges
 from clusterd.server.handlers.status import NodeViews
+from transport.core import Log
 from transport.errors import NoQuorum, Refused
 from transport.ids import LinkId
 from transport.io.driver import Driver
 from transport.link.events import Address
+from transport.security.keyring import Keyring
 
 
 class DaemonServices(Protocol):
@@ -32,6 +37,17 @@ class DaemonServices(Protocol):
     """Id of the group whose members may change ordinary files, and read all but private files and keys, or None."""
     history: History
     """The changes to the tree that this node has recorded."""
+    log: Log
+    authority: Authority
+    keyring: Keyring
+
+    def read_state(self, name: str) -> bytes | None:
+        """Return the content of a state file, or None if it is missing or unreadable. Blocks: only for startup."""
+        ...
+
+    def write_state(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
+        """Replace a state file in the background. done: called once it is on disk."""
+        ...
 
     def read_config(self) -> bytes:
         """Return the current content of the configuration file. Raises ClusterError."""
@@ -48,6 +64,7 @@ class DaemonServices(Protocol):
     async def discarded(self) -> list[DiscardedItem]: ...
     async def read_discarded(self, ident: str, path: str) -> Quarantined: ...
     async def verify_store(self) -> Verification: ...
+    def list_programs(self) -> Programs: ...
     def set_cuts(self, cuts: list[Cut]) -> None: ...
     def send_probes(self, link: LinkId, address: Address, run: list[bytes]) -> None:
         """Send datagrams from this node's socket for a link; if there are several, as a train."""

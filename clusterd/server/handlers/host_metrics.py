@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import time
-from asyncio import AbstractEventLoop, TimerHandle
+from asyncio import AbstractEventLoop
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,6 +17,7 @@ from pathlib import Path
 from cfs.node_status.metrics import NODE_KEY, PREFIX, NodeSample
 from transport.core import Log
 from transport.errors import Refused
+from transport.io.repeat import Repeater
 
 INTERVAL = 10.0
 """Seconds between samples."""
@@ -113,29 +114,22 @@ class HostMetrics:
         self._set_value = set_value
         self._ticks = Ticks(0, 0, 0)
         self._others = -LEFT_TO_OTHERS
-        self._timer: TimerHandle | None = None
+        self._disabled = False
 
-    def start(self, log: Log) -> None:
+    def start(self, tasks: Repeater, log: Log) -> None:
         """Start reporting. The first report is sent after one interval and covers the CPU usage in that time."""
         self._log = log
         if self._sample() is not None:
-            self._timer = self._loop.call_later(INTERVAL, self._report)
+            tasks.every(INTERVAL, self._report)
 
     def on_value_set(self, key: str) -> None:
         """Suspend the daemon's own reports if `key`, which a local program has just set, is a node's metric."""
         if key.startswith(PREFIX) and "-node" in key.split("/")[1]:
             self._others = self._loop.time()
 
-    def close(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-
     def _report(self) -> None:
-        result = self._sample()
-        if result is None:
-            return
-        self._timer = self._loop.call_later(INTERVAL, self._report)
-        if self._loop.time() - self._others >= LEFT_TO_OTHERS:
+        result = None if self._disabled else self._sample()
+        if result is not None and self._loop.time() - self._others >= LEFT_TO_OTHERS:
             with suppress(Refused):  # this node's other status values have used up the available space
                 self._set_value(f"{PREFIX}{NODE_KEY}{self._node()}", result.format().encode())
 
@@ -148,5 +142,6 @@ class HostMetrics:
             result, self._ticks = sample(self._ticks)
         except (OSError, ValueError, LookupError) as error:
             self._log.warning(f"host metrics: disabled: cannot read all values from /proc: {error!r}")
+            self._disabled = True
             return None
         return result

@@ -8,19 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol
+from functools import partial
+from typing import Any
 
 from cfs.events import Outcome, ReadFailed, ReadReady
+from cfs.limits import LEVEL
 from cfs.node_status.service import ValueChanged
 from cfs.replication.availability import LEAVING
+from clusterd import build
+from clusterd.auth import web_users
 from clusterd.control.codes import KEPT_EVENTS
-from clusterd.control.requests.joining import JoiningHost
-from clusterd.control.requests.logins import ChangeTotp
-from clusterd.control.responses.cluster import JoinCheck, Joined, LoggedIn, LoggedOut, TakenBack, WebIdentity, WebLink
-from clusterd.control.responses.device import ArbiterPath
-from clusterd.control.responses.network import Probes
+from clusterd.control.responses.cluster import WebIdentity
 from clusterd.control.responses.programs import Programs
 from clusterd.control.responses.status import (
     Cut,
@@ -29,6 +30,8 @@ from clusterd.control.responses.status import (
     PastEvents,
     Quorum,
 )
+from clusterd.health import running_version
+from clusterd.health.running_version import RunningVersion
 from clusterd.host import own_certificate
 from clusterd.node.node import Node
 from clusterd.paths import (
@@ -40,6 +43,17 @@ from clusterd.paths import (
 )
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded
+from clusterd.server.admission import guesses, known_addresses
+from clusterd.server.admission.admission import Admission
+from clusterd.server.admission.arbiter_check import ArbiterCheck
+from clusterd.server.admission.device_votes import DeviceVotes
+from clusterd.server.admission.ended_sessions import EndedSessions
+from clusterd.server.admission.login import Login
+from clusterd.server.admission.member_query import StatusValues
+from clusterd.server.admission.network import MemberMeasurement
+from clusterd.server.admission.node_adapter import NodeCluster, status_values
+from clusterd.server.admission.password_check import PasswordCheck
+from clusterd.server.admission.used_codes import UsedCodes
 from clusterd.server.connections.subscriptions import Cancel
 from clusterd.server.handlers.cluster import Administration
 from clusterd.server.handlers.context import DaemonServices, HandlerContext
@@ -54,48 +68,13 @@ from clusterd.server.handlers.record import Record
 from clusterd.server.handlers.status import NodeViews
 from clusterd.server.handlers.store_waits import Reopening
 from clusterd.server.handlers.tree_history import TreeHistory
+from clusterd.state.damage import ENDED_SESSIONS, KNOWN_ADDRESSES, USED_CODES
 from transport.errors import NoQuorum, OutcomeUnknown
 from transport.io.driver import Driver
+from transport.io.repeat import Repeater
 
 _AWAITED = 3.0
 """Seconds after startup within which other members should appear."""
-
-
-class Admission(Protocol):
-    """Handles joining hosts. Implemented in clusterd/server/admission/admission.py."""
-
-    async def check(self, address: str, secret: str, host: JoiningHost, code: str = "") -> JoinCheck: ...
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes: ...
-    async def admit(
-        self,
-        address: str,
-        secret: str,
-        host: JoiningHost,
-        ticket: str,
-        by: str = "",
-        force: bool = False,
-        code: str = "",
-    ) -> Joined: ...
-    async def cancel_join(self, name: str, ticket: str) -> TakenBack: ...
-    def on_config_applied(self) -> None: ...
-
-
-class Login(Protocol):
-    """Logs in users of the web interface. Implemented in clusterd/server/admission/login.py."""
-
-    async def log_in(self, address: str, user: str, secret: str, code: str = "") -> LoggedIn: ...
-    async def change_totp(self, asked: ChangeTotp) -> LoggedIn: ...
-    def renew(self, ticket: str) -> LoggedIn: ...
-    def log_out(self, ticket: str) -> LoggedOut: ...
-    def on_value_changed(self, event: ValueChanged) -> None: ...
-    def create_link(self) -> WebLink: ...
-
-
-class ArbiterCheck(Protocol):
-    """Has all members connect to an arbiter. Implemented in clusterd/server/admission/arbiter_check.py."""
-
-    async def from_all(self, host: str, port: int) -> list[ArbiterPath]: ...
-    def on_value_changed(self, event: ValueChanged) -> None: ...
 
 
 class NodeHandlers:
@@ -122,16 +101,26 @@ class NodeHandlers:
         self.local = NodeValues(context)
         self.local_leases = LocalLeases(context, self.files.run)
         self.admin = Administration(context, self.local.write_log)
-        self.admission: Admission
-        """Handles joining hosts. Set by the daemon."""
-        self.record: Record
-        """Set by the daemon."""
-        self.login: Login
-        """Set by the daemon."""
-        self.arbiter_check: ArbiterCheck
-        """Set by the daemon."""
-        self.list_programs: Callable[[], Programs]
-        """Set by the daemon."""
+        self.record = Record(
+            self.local.write_log, host.log, host.authority, self._exists, time.monotonic, loop.call_later
+        )
+        values = status_values(loop, node, self.local.publish, host.log)
+        self._measuring = MemberMeasurement(values, self.network)
+        self.arbiter_check = ArbiterCheck(values)
+        self._passwords = _load_password_check(values, host, self.local)
+        self._ended_sessions = EndedSessions(
+            values, time.time, partial(host.write_state, ENDED_SESSIONS), host.read_state(ENDED_SESSIONS)
+        )
+        cluster = NodeCluster(node, self, self._measuring, host.keyring)
+        self.admission = Admission(cluster, time.monotonic, time.time, host.log, self._passwords)
+        self.login = Login(cluster, self._passwords, self._ended_sessions, time.time)
+        self.device_votes = DeviceVotes(cluster, time.monotonic, host.log)
+        self.login_values: dict[str, Callable[[], bytes]] = {
+            web_users.TOKEN_USES: self.login.encode_token_uses,
+            guesses.KEY: self._passwords.guesses.encode,
+            known_addresses.KEY: self._passwords.known.encode,
+        }
+        """The status values about logins that must be published when they change: key -> encoder."""
         self._quorum_watchers: list[Callable[[Quorum], None]] = []
         self._event_watchers: list[Callable[[Event], None]] = []
         self._past_events: deque[Event] = deque(maxlen=KEPT_EVENTS)
@@ -141,6 +130,15 @@ class NodeHandlers:
         self._life = os.urandom(8).hex()
         self._awaited_until = loop.time() + _AWAITED
         loop.call_later(_AWAITED, self.on_tree_change)
+
+    def start(self, tasks: Repeater) -> None:
+        """Publish this node's status values, and keep them up to date. The node must have been started."""
+        log = self._context.host.log
+        self.local.start_reports(tasks, log)
+        self._ended_sessions.publish()
+        self._passwords.used.publish()  # before the version, without which other nodes wait for this list
+        self.local.publish(running_version.KEY, RunningVersion(self.version, time.time(), LEVEL, build()).encode())
+        self.views.problems.start(tasks, self.local.publish, log)
 
     # -- properties ------------------------------------------------------------------------------------------
 
@@ -192,6 +190,9 @@ class NodeHandlers:
         """
         return self._loop.time() < self._awaited_until and not self.store_current
 
+    def list_programs(self) -> Programs:
+        return self._context.host.list_programs()
+
     def call_core(self, method: Callable[..., Any], *arguments: Any) -> Any:
         """Call a method of the node with these arguments and the time, and handle its effects."""
         return self._context.driver.call_core(method, *arguments)
@@ -218,6 +219,12 @@ class NodeHandlers:
 
     def on_store_status(self) -> None:
         self._reopening.on_store_status()
+
+    def on_value_changed(self, event: ValueChanged) -> None:
+        self.local.on_value_changed(event)
+        self._measuring.on_value_changed(event)
+        self.arbiter_check.on_value_changed(event)
+        self.login.on_value_changed(event)
 
     def on_outcome(self, outcome: Outcome) -> None:
         self.files.proposals.on_outcome(outcome)
@@ -275,10 +282,12 @@ class NodeHandlers:
     def _history(self) -> str:
         return f"{self._life}.{self.tree_number}"
 
+    def _exists(self, path: str) -> bool:
+        return self._node.replica.state.get(path) is not None
+
     def may_change(self, path: str) -> bool:
         """Return True if this entry exists and the store accepts changes."""
-        replica = self._node.replica
-        return not self._context.host.local and replica.write_refusal() is None and replica.state.get(path) is not None
+        return not self._context.host.local and self._node.replica.write_refusal() is None and self._exists(path)
 
     def web_identity(self) -> WebIdentity:
         """Return the certificate and key of this node's web service, from the tree. Raises NoSuchEntry."""
@@ -308,6 +317,19 @@ class NodeHandlers:
     def set_cuts(self, cuts: list[Cut]) -> None:
         """From now on, drop only the datagrams that `cuts` describes. Ignores cuts between other nodes."""
         self._context.host.set_cuts(cuts)
+
+
+def _load_password_check(values: StatusValues, host: DaemonServices, local: NodeValues) -> PasswordCheck:
+    """Return the check of passwords, with the used codes and known addresses from the disk."""
+    read, write = host.read_state, host.write_state
+    return PasswordCheck(
+        guesses.Guesses(values, time.time),
+        known_addresses.KnownAddresses(values, partial(write, KNOWN_ADDRESSES), read(KNOWN_ADDRESSES)),
+        UsedCodes(values, partial(write, USED_CODES), read(USED_CODES)),
+        time.monotonic,
+        time.time,
+        local.log_as_daemon,
+    )
 
 
 def _subscribe(watchers: list[Callable[..., None]], push: Callable[..., None]) -> Cancel:

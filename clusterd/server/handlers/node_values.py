@@ -30,16 +30,18 @@ from clusterd.control.responses.status import (
     StatusValues,
     ValueSet,
 )
-from clusterd.health.clock_report import ClockReport
+from clusterd.health import clock_report, link_report
 from clusterd.health.link_report import LinkReport
 from clusterd.host import log
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.host_metrics import HostMetrics
 from clusterd.server.handlers.record import clean
 from clusterd.server.handlers.special_files import SpecialFiles
+from transport.core import Log
 from transport.errors import BadArgument, QueueFull
 from transport.ids import NodeId
 from transport.io.alarm import clock
+from transport.io.repeat import Repeater
 
 RESERVED = "clusterd/"
 """Prefix of the status values that only the daemon may set."""
@@ -57,16 +59,28 @@ class NodeValues:
         self._driver = driver
         self._views = views
         self.specials = SpecialFiles(node, clock, time.time())
-
-        def set_value(key: str, data: bytes) -> None:
-            driver.call_core(node.set_value, key, data)
-
-        self.host_metrics = HostMetrics(loop, self._own_name, set_value)
-        self.clock_report = ClockReport(loop, lambda: views.version, self._own_name, set_value, time.time)
-        self.link_report = LinkReport(
-            loop, lambda: node.endpoint.links.path_rows(), lambda then: views.unix_time(then), set_value
+        self._loop = loop
+        self.host_metrics = HostMetrics(loop, self._own_name, self.publish)
+        self._link_report = LinkReport(
+            lambda: node.endpoint.links.path_rows(), lambda then: views.unix_time(then), self.publish
         )
         self.watchers: list[Callable[[LogEntry], None]] = []
+
+    def publish(self, key: str, data: bytes) -> None:
+        """Set a status value of the daemon itself. Raises Refused."""
+        self._driver.call_core(self._node.set_value, key, data)
+
+    def start_reports(self, tasks: Repeater, log: Log) -> None:
+        """Publish this host's metrics, clock and links regularly."""
+        self.host_metrics.start(tasks, log)
+        tasks.every(clock_report.INTERVAL, self._publish_clock, first=0)
+        tasks.every(link_report.INTERVAL, self._publish_links, first=0)
+
+    def _publish_clock(self) -> None:
+        clock_report.publish_clock(self.publish, self._own_name(), self._views.version, time.time())
+
+    def _publish_links(self) -> None:
+        self._link_report.publish_if_due(self._loop.time())
 
     def _own_name(self) -> str:
         return self._name(self._node.me)

@@ -44,8 +44,7 @@ def pass_interval(recorder: Recorder) -> None:
     """Run the timer, which must be set, and wait for the worker."""
     own = recorder.history
     own._worker.submit(lambda: None).result()
-    assert own._timer is not None
-    own._timer.cancel()
+    assert own._writes is not None
     own._on_timer()
     own._worker.submit(lambda: None).result()
 
@@ -72,7 +71,7 @@ def closed(recorder: Recorder) -> Iterator[None]:
 async def test_few_changes_are_recorded_at_once(recorder: Recorder) -> None:
     recorder.do(put("a", b"1"), put("a", b"2"))
     pass_interval(recorder)
-    assert (recorded(recorder), waiting(recorder), recorder.history._timer) == (2, [], None)
+    assert (recorded(recorder), waiting(recorder), recorder.history._writes) == (2, [], None)
 
 
 async def test_many_changes_wait_until_the_writers_pause(recorder: Recorder) -> None:
@@ -81,7 +80,7 @@ async def test_many_changes_wait_until_the_writers_pause(recorder: Recorder) -> 
         flood(recorder)
         pass_interval(recorder)
     assert (recorded(recorder), len(waiting(recorder))) == (0, 2)
-    while recorder.history._timer is not None:
+    while recorder.history._writes is not None:
         pass_interval(recorder)
     assert (recorded(recorder), waiting(recorder)) == (recorder.state.revision, [])
 

@@ -4,19 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from clusterd.health.clock_report import ClockReport, ReportedClock, read_reports
-from tests.clusterd.server.handlers.test_host_metrics import Clock
+from clusterd.health.clock_report import ReportedClock, publish_clock, read_reports
 
 
-def test_version_and_clock_are_reported_at_once_and_every_ten_seconds() -> None:
-    """Reporting stops when the daemon stops."""
-    clock, said = Clock(), list[tuple[str, bytes]]()
-    running = ClockReport(
-        clock, lambda: "0.1.0", lambda: "n1", lambda k, v: said.append((k, v)), lambda: clock.now + 0.25
-    )  # type: ignore[arg-type]
-    running.start()
-    clock.run(1025.0)
-    assert said == [("rrd/clusterd/n1", f"0.1.0:{when}.250".encode()) for when in (1000, 1010, 1020)]
+def test_a_report_has_the_version_and_the_clock() -> None:
+    published: dict[str, bytes] = {}
+    publish_clock(published.__setitem__, "n1", "0.1.0", 1000.25)
+    assert published == {"rrd/clusterd/n1": b"0.1.0:1000.250"}
 
 
 @pytest.mark.parametrize(

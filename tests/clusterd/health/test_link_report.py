@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from cfs.node_status.values import MAX_VALUE
-from clusterd.health.link_report import KEY, LinkReport, ReportedLink, decode, encode
-from tests.clusterd.server.handlers.test_host_metrics import Clock
+from clusterd.health.link_report import INTERVAL, KEY, LinkReport, ReportedLink, decode, encode
+from tests.transport.io.test_repeat import TimerLoop
 from transport.link.status import PathRow
 
 UP = PathRow(
@@ -35,9 +35,9 @@ def test_the_largest_report_fits_into_a_status_value() -> None:
 
 
 def test_changed_states_are_published_at_once_and_latencies_rarely() -> None:
-    clock, published, rows = Clock(), list[tuple[str, bytes]](), [UP]
-    report = LinkReport(clock, lambda: list(rows), lambda then: then, lambda key, data: published.append((key, data)))  # type: ignore[arg-type]
-    report.start()
+    clock, published, rows = TimerLoop(), list[tuple[str, bytes]](), [UP]
+    report = LinkReport(lambda: list(rows), lambda then: then, lambda key, data: published.append((key, data)))
+    clock.tasks.every(INTERVAL, lambda: report.publish_if_due(clock.now), first=0)
     rows[0] = replace(UP, latency_s=0.002)
     clock.run(clock.now + 10)
     assert len(published) == 1

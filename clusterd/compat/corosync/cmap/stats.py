@@ -6,7 +6,7 @@ shows. Corosync's counters for parts that clusterd does not have are missing.
 
 from __future__ import annotations
 
-from asyncio import AbstractEventLoop, TimerHandle
+from asyncio import AbstractEventLoop
 from collections.abc import Callable, Iterable, Mapping
 
 from clusterd.compat.corosync.cmap.keys import ADD, DELETE, MODIFY, PREFIX, Keys, Tracker
@@ -14,6 +14,7 @@ from clusterd.compat.corosync.cmap.runtime import SERVICES
 from clusterd.compat.corosync.cmap.values import Kind, Value, as_integer, string, u8, u32, u64
 from clusterd.compat.ipc.connection import Connection
 from clusterd.compat.ipc.messages import CsError
+from transport.io.repeat import Repeater
 from transport.link.status import PathRow
 from transport.totem.stats import Stats
 
@@ -102,7 +103,7 @@ class Statistics:
         self._loop = loop
         self._current_until = 0.0
         self._cleared: dict[str, int] = {}  # counter -> its value when a program reset it
-        self._timer: TimerHandle | None = None
+        self._checks = Repeater(loop)
 
     def refresh(self) -> None:
         now = self._loop.time()
@@ -140,13 +141,13 @@ class Statistics:
                 return CsError.NOT_SUPPORTED
             tracker.flags &= ~MODIFY
         self.keys.track(tracker)
-        if self._timer is None:
-            self._timer = self._loop.call_later(INTERVAL, self._check)
+        if not self._checks.running:
+            self._checks.every(INTERVAL, self._check)
         return CsError.OK
 
     def _check(self) -> None:
         """Notify the trackers of changes, as long as there are any."""
-        self._timer = None
         if self.keys.tracked:
-            self._timer = self._loop.call_later(INTERVAL, self._check)
             self.refresh()
+        else:
+            self._checks.stop()

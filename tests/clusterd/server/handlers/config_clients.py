@@ -12,7 +12,7 @@ from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from tests.clusterd.memory import MemoryCluster, config_text
-from tests.clusterd.server.handlers.views import views_of
+from tests.clusterd.server.handlers.views import DaemonStub, views_of
 
 SECOND, THIRD = config_text(3, version=2), config_text(3, version=3)
 SLOWER = config_text(3, version=2, totem=" token: 700\n")
@@ -20,13 +20,12 @@ NEW = f"{CONFIGURATION}.new"
 Answer = TypeVar("Answer")
 
 
-class Socket:
+class Socket(DaemonStub):
     """Local clients of one node in memory, wired to its events as in the daemon."""
 
     version = "0.1.0"
     local = False
     config_name = "corosync.conf"
-    group = None
 
     def __init__(self, memory: MemoryCluster, number: int) -> None:
         self._memory, self._number = memory, number

@@ -9,6 +9,7 @@ from typing import Any, cast
 from clusterd.node.events import GroupRoom, NodeEvent
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from tests.clusterd.memory import MemoryCluster
+from tests.clusterd.server.handlers.views import DaemonStub
 from transport.groups import GroupChange, GroupMessage
 
 G = b"group"
@@ -29,7 +30,7 @@ class Driven(list[NodeEvent]):
         host = memory.hosts[number]
         host.events = self
         self.backend = NodeHandlers(
-            asyncio.get_running_loop(), host.node, cast(Any, self), cast(Any, None), cast(Any, None)
+            asyncio.get_running_loop(), host.node, cast(Any, self), cast(Any, None), cast(Any, DaemonStub())
         )
 
     def call_core(self, method: Callable[..., Any], *arguments: Any) -> Any:

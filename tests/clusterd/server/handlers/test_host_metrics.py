@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ import pytest
 from cfs.node_status.metrics import NodeSample
 from clusterd.server.handlers import host_metrics
 from clusterd.server.handlers.host_metrics import LEFT_TO_OTHERS, HostMetrics, Ticks, read_ticks, read_traffic, sample
+from tests.transport.io.test_repeat import TimerLoop
 from transport.core import SilentLog
 from transport.errors import QueueFull
 
@@ -61,35 +61,11 @@ def test_a_host_without_network_cards_has_no_traffic() -> None:
     assert read_traffic(NET.encode(), lambda name: False) == (0, 0)
 
 
-class Clock:
-    """An event loop that has only timers."""
-
-    def __init__(self) -> None:
-        self.now = 1000.0
-        self.timers: list[tuple[float, Callable[[], None]]] = []
-
-    def time(self) -> float:
-        return self.now
-
-    def call_later(self, delay: float, what: Callable[[], None]) -> Any:
-        self.timers.append((self.now + delay, what))
-        return asyncio.Handle(what, (), self)  # type: ignore[arg-type]
-
-    def get_debug(self) -> bool:
-        return False
-
-    def run(self, until: float) -> None:
-        while self.timers and self.timers[0][0] <= until:
-            self.now, what = self.timers.pop(0)
-            what()
-        self.now = until
-
-
 def test_metrics_are_reported_every_ten_seconds_unless_another_program_reports_them() -> None:
     """The daemon resumes its reports when the other program has sent none for a minute."""
-    clock, said = Clock(), list[str]()
+    clock, said = TimerLoop(), list[str]()
     running = HostMetrics(clock, lambda: "n1", lambda key, data: said.append(key))  # type: ignore[arg-type]
-    running.start(SilentLog())
+    running.start(clock.tasks, SilentLog())
     clock.run(1035.0)
     assert said == ["rrd/pve2-node/n1"] * 3
     running.on_value_set("rrd/pve2.3-vm/100")
@@ -105,13 +81,13 @@ def test_metrics_are_reported_every_ten_seconds_unless_another_program_reports_t
 
 def test_reports_continue_after_a_refused_one() -> None:
     """A report may be refused because other programs have used up the space for status values."""
-    clock, tries = Clock(), list[str]()
+    clock, tries = TimerLoop(), list[str]()
 
     def full(key: str, data: bytes) -> None:
         tries.append(key)
         raise QueueFull("full")
 
-    HostMetrics(clock, lambda: "n1", full).start(SilentLog())  # type: ignore[arg-type]
+    HostMetrics(clock, lambda: "n1", full).start(clock.tasks, SilentLog())  # type: ignore[arg-type]
     clock.run(1025.0)
     assert len(tries) == 2
 
@@ -128,7 +104,7 @@ def test_without_proc_there_is_one_warning_and_no_report(monkeypatch: pytest.Mon
         raise FileNotFoundError("/proc/stat")
 
     monkeypatch.setattr(host_metrics, "sample", hidden)
-    clock = Clock()
-    HostMetrics(clock, lambda: "n1", lambda key, data: None).start(Log())  # type: ignore[arg-type]
+    clock = TimerLoop()
+    HostMetrics(clock, lambda: "n1", lambda key, data: None).start(clock.tasks, Log())  # type: ignore[arg-type]
     clock.run(2000.0)
     assert len(lines) == 1 and "/proc/stat" in lines[0]

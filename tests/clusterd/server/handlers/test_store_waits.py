@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -12,14 +11,14 @@ from cfs.events import StatusChanged
 from clusterd.server.handlers import store_waits
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from tests.clusterd.memory import MemoryCluster
-from tests.clusterd.server.handlers.views import views_of
+from tests.clusterd.server.handlers.views import DaemonStub, views_of
 
 
 async def writable(memory: MemoryCluster, seconds: float) -> list[bool]:
     """Return the changes of `writable` in the marks that node 2 sends to file systems."""
     host, told = memory.hosts[2], [True]
     views = views_of(memory, host.node)
-    services = cast(Any, SimpleNamespace(group=None))
+    services = cast(Any, DaemonStub())
     here = NodeHandlers(asyncio.get_running_loop(), host.node, cast(Any, None), views, services)
 
     def on_change() -> None:

@@ -1,0 +1,45 @@
+"""Calls functions at regular intervals on an event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop, TimerHandle
+
+
+class Repeater:
+    """Runs repeating actions, which are stopped together. An action may stop them too."""
+
+    def __init__(self, loop: AbstractEventLoop) -> None:
+        self._loop = loop
+        self._timers: dict[Callable[[], None], TimerHandle] = {}
+
+    @property
+    def running(self) -> bool:
+        """True from the first call of `every` until `stop`."""
+        return bool(self._timers)
+
+    def every(self, seconds: float, action: Callable[[], object], first: float | None = None) -> None:
+        """Call `action` repeatedly, even after it has raised an exception. Calls that a busy loop missed are skipped.
+
+        first: seconds until the first call; by default, one interval. With 0, the first call is made before returning.
+        """
+
+        @wraps(action)  # the loop watch reports slow callbacks by name
+        def run() -> None:
+            self._timers[run] = self._loop.call_later(seconds, run)
+            action()
+
+        if first == 0:
+            run()
+        else:
+            self._timers[run] = self._loop.call_later(seconds if first is None else first, run)
+
+    def stop(self) -> None:
+        """Cancel all actions. `every` may be called again afterwards."""
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
