@@ -41,7 +41,7 @@ class DeviceVote(Enum):
 
 
 def reported_stores(primary: Primary, sets: tuple[VoterSet, ...]) -> Stores | None:
-    """Return `member_stores` for the arbiter. Failed disks matter to it only while half of the data is about to open.
+    """Return `member_stores` for the arbiter. Report failed disks only while a witnessed epoch is about to open.
 
     Then it must not record that half, or the other one would be locked out. At any other time, its refusal would only
     cost the members their quorum.
@@ -231,7 +231,7 @@ class QuorumDevice:
 
 
 def _all_holders_present(primary: Primary, log: ReplicatedLog) -> bool:
-    """Return True if the newest epoch is one of half of the data, and all its holders are present."""
+    """Return True if the newest epoch has only half of the data, and all its holders are present."""
     choice = primary.choice
     assert choice is not None
     if not log.epochs:

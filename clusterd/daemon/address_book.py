@@ -42,7 +42,7 @@ class AddressBook:
         """The names that have been resolved since this process started."""
 
     def start_saving(self, save: Callable[[str, bytes], None]) -> None:
-        """Store all changes, also the earlier ones. save: writes a state file, without blocking."""
+        """Save the changes made so far, and all later ones. save: writes a state file, without blocking."""
         self._save = save
         self._save_changes()
 
@@ -90,7 +90,7 @@ class AddressBook:
 
 
 def _read(path: Path, log: Log) -> dict[str, list[str]]:
-    """Return the stored addresses. A file that cannot be used counts as empty, because the name server replaces it."""
+    """Return the stored addresses. Treat an invalid file as empty, because the names are resolved again."""
     try:
         stored = json.loads(read_state_file(path, log) or b"{}")
         return {

@@ -10,7 +10,7 @@ import asyncio
 
 
 class ArbiterLine:
-    """The line between this node and its arbiter. It works until a lab cuts it."""
+    """The network path to the arbiter, which a lab can cut."""
 
     def __init__(self) -> None:
         self._works = asyncio.Event()
@@ -20,11 +20,11 @@ class ArbiterLine:
         self._held: list[tuple[asyncio.Transport, bytes | None]] = []  # None closes the connection
 
     async def wait(self) -> None:
-        """Wait until the line works in both directions, as connecting and handshakes do."""
+        """Wait until neither direction is cut. Connecting and handshakes need both."""
         await self._works.wait()
 
     def use(self, transport: asyncio.Transport) -> None:
-        """Use this connection from now on. transport: the one of TCP, below TLS, which would notice a closed peer."""
+        """Use this connection from now on. transport: the TCP transport below TLS, which would detect a closed peer."""
         self._current = transport
 
     def write(self, transport: asyncio.Transport, data: bytes) -> None:

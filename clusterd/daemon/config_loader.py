@@ -46,7 +46,7 @@ class ConfigLoader:
         self._names = await self._first_addresses(resolver.host_names(config.transport), config.ip_version)
 
     async def follow_names(self, active: Callable[[], ClusterConfig]) -> None:
-        """Ask for each name of the active configuration until the name server has answered once. Never returns.
+        """Retry each host name of the active configuration until it has been resolved once. Never returns.
 
         The name server may start after the cluster. Until then, a name has its last address, or none.
         """

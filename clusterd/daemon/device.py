@@ -148,7 +148,7 @@ class ArbiterConnection:
             self.call(client.on_secured)
 
     def _disconnect(self) -> None:
-        """Close the connection, or stop connecting. Data that was already sent still leaves."""
+        """Close the connection, or stop connecting. Buffered data is still sent."""
         connection, self._connection, self.address = self._connection, None, None
         if self._attempt is not None and self._attempt is not asyncio.current_task():
             self._attempt.cancel()

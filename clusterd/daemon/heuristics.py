@@ -23,7 +23,7 @@ _PIPE_SIZE = 65536
 
 
 class HeuristicsRun:
-    """One run of all commands, in parallel. It belongs in a thread of its own.
+    """One run of all commands, in parallel. It blocks, so it needs its own thread.
 
     commands: name -> command line.
     timeout:  seconds after which the commands are killed.

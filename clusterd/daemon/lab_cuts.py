@@ -24,6 +24,6 @@ def cut_paths(cuts: Iterable[Cut], me: NodeId, resolve: Resolve) -> dict[tuple[s
 
 
 def cut_from_arbiter(cuts: Iterable[Cut], me: NodeId) -> tuple[bool, bool]:
-    """Return if the connection to the arbiter is cut for sending, and for receiving."""
+    """Return two flags: whether sending to the arbiter is cut, and whether receiving is."""
     between = {(cut["from"], cut["to"]) for cut in cuts}
     return (me, ARBITER) in between, (ARBITER, me) in between

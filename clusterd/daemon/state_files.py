@@ -72,7 +72,7 @@ class StateFiles:
             self._writer.write(file, one, partial(written, file))
 
     def write_config(self, config: ClusterConfig) -> None:
-        """Write the new active configuration. Its copy is first, so that a repair never restores an older one."""
+        """Write the new active configuration. Write its copy first, so that a repair never restores an older one."""
         self._due = config if self._writing else None
         if self._due is None:
             self.write(last_config.NAME, last_config.encode(config))

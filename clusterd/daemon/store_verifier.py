@@ -88,7 +88,7 @@ class StoreVerifier:
                     self._log.warning(f"store: {error}")
 
     async def verify(self) -> Verification:
-        """Read the files now, and repair them if necessary. Callers at the same time share one read. Raises Refused."""
+        """Read the files now, and repair them if necessary. Concurrent callers share one read. Raises Refused."""
         if self._running is None or self._running.done():
             self._not_before = time.monotonic() + RETRY
             self._running = asyncio.create_task(self._verify())
@@ -162,7 +162,7 @@ class StoreVerifier:
 
 
 def _read_last(root: Path) -> Verification | None:
-    """Return the saved result. One with unrepaired damage is obsolete, because the start has checked the files."""
+    """Return the saved result. Ignore unrepaired damage in it, because the files were checked at startup."""
     try:
         found = json.loads(files.read_line(root / NAME) or "")
         last: Verification = {"time": float(found["time"]), "damage": found["damage"], "repaired": found["repaired"]}

@@ -10,7 +10,7 @@ from transport.errors import NoQuorum, OutcomeUnknown, Refused
 
 
 async def change_votes(socket: str, node: int, votes: int) -> None:
-    """Give a node this number of votes. socket: the path of this daemon's. Raises ClusterError."""
+    """Give a node this number of votes. socket: the path of this daemon's socket. Raises ClusterError."""
 
     def run() -> None:
         from clusterd import client  # few daemons ever need these

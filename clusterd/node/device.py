@@ -184,7 +184,7 @@ class NodeDevice(Service):
         return True
 
     def _publish_view(self, vote: VoteChanged, now: float) -> None:
-        """Share the knowledge of an arbiter that votes for this ring. A view of an earlier ring is void by itself."""
+        """Publish the state of an arbiter that votes for this ring. Readers ignore the views of earlier rings."""
         known = vote, self._replica.unbroken
         if known == self._published:
             return

@@ -116,7 +116,7 @@ class GiveWay:
         self._failed, self._changed_at, self._check_at = failed, now, now
 
     def on_ring_numbers_used_up(self, now: float) -> None:
-        """Probe the disk at once. If it has failed, this node cannot join the next ring, and should say why."""
+        """Probe the disk at once. If it has failed, this node cannot join the next ring, and must report why."""
         self._probe_at = now
 
     def on_peer_message(self, message: PeerMessage, now: float) -> None:
@@ -186,7 +186,7 @@ class GiveWay:
         self._set_away(False, now)
 
     def _set_away(self, away: bool, now: float) -> None:
-        """Renounce the verdict first: with some options it would otherwise last while the others write."""
+        """Leave or rejoin the ring. Give up quorum first, because some options would keep it while the others write."""
         self._context.votequorum.set_abstaining(away, now)
         self._device.set_away(away, now)
         self._endpoint.srp.set_withdrawn(away, now)
@@ -203,7 +203,7 @@ class GiveWay:
         return Notice.DISK_FAILED if self._failed else Notice.DISK_WORKS
 
     def _notify_outsiders(self, now: float) -> None:
-        """Inform the nodes outside the ring, also if this node cannot join them for lack of a stored ring number."""
+        """Notify the nodes outside the ring, even if this node cannot join them without a stored ring number."""
         srp, self._notice_at = self._endpoint.srp, now + _NOTICE_INTERVAL
         members = srp.members if srp.phase == "operational" else ()
         for node in sorted(self._endpoint.links.reachable().difference(members)):

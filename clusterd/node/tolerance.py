@@ -98,7 +98,7 @@ class _Arbiter:
 
 
 class TolerancePredictor:
-    """Predicts for one node. The result is computed again only if something has changed that it depends on."""
+    """Predicts the tolerated failures from one node's view. The result is cached until its inputs change."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node

@@ -21,7 +21,7 @@ _NUMBERS = struct.Struct("!QQ")
 
 
 def publish(status: NodeStatus, verdict: Verdict, options: QuorumOptions, now: float) -> None:
-    """Publish the numbers of this node's verdict. Without quorum they are of no use, because nothing may fail."""
+    """Publish this node's vote counts for the prediction of failures. Without quorum, no prediction is needed."""
     numbers = Numbers(verdict.expected, verdict.quorum)
     if verdict.quorate:
         status.update_value(KEY, b"" if numbers == _configured(options) else _NUMBERS.pack(*numbers), now)

@@ -473,7 +473,7 @@ class DeviceClient:
         self._phase = phase
 
     def _report(self, now: float) -> None:
-        """Send everything that the arbiter does not know yet."""
+        """Send all changes that the arbiter has not received yet."""
         has_lease = self._has_lease(now)
         while isinstance(self._phase, Established) and (message := self._reports.next_message(has_lease)) is not None:
             self._request(message, now)

@@ -98,7 +98,7 @@ class Cluster:
         self._work = TokenBucket(WORK_PER_SECOND, MAX_WORK, 0.0)
 
     def may_decide(self, now: float) -> bool:
-        """Return False if the decisions about this cluster take too much time from others."""
+        """Return False if this cluster has used up its share of the arbiter's processor time."""
         lists = sum(len(each.config) + 2 * len(each.members) for each in self.members.values())
         return self._work.take(now, lists)
 

@@ -48,7 +48,7 @@ class _Sent:
 
 
 class Reports:
-    """Tracks the node's data, and what the arbiter knows of it."""
+    """Tracks the node's data, and which of it has been sent to the arbiter."""
 
     def __init__(self, heuristics: Heuristics) -> None:
         self.heuristics = heuristics
@@ -111,7 +111,7 @@ class Reports:
         return None
 
     def _known_membership(self) -> Membership:
-        """Return the current ring as this arbiter sees it. Only a witness knows the stores."""
+        """Return the current ring to report. The members' stores are included only for a witness."""
         return self.membership if self._sent.witness else replace(self.membership, stores=None)
 
     def _membership_is_due(self) -> bool:

@@ -66,7 +66,7 @@ class Recovery:
 
 
 class WitnessedVotes(VotingRule):
-    """Votes for the members of one cluster. It outlives their connections, because it remembers who had the vote.
+    """Votes for the members of one cluster. It outlives their connections, because it records who had the vote.
 
     waiting_for:   the reason for the present delay, or None.
     waiting_until: the end of the delay, or None if it ends with an event.
@@ -159,7 +159,7 @@ class WitnessedVotes(VotingRule):
         self._decide(now)
 
     def report_disk(self, now: float) -> None:
-        """Send the record and the state of the disk to the members that do not know them yet."""
+        """Send the record and the state of the disk to the members that have not received them yet."""
         if self.waiting_for is not None:  # the disk may be the reason
             self._decide(now)
         for member in self.cluster.members.values():
@@ -367,7 +367,7 @@ class WitnessedVotes(VotingRule):
     def _answer(
         self, stores: Stores, members: list[Member], vote: Vote, reason: Reason, now: float, replying: Member | None
     ) -> None:
-        """Send the vote for this ring to the members that do not know it yet."""
+        """Send the vote for this ring to the members that have not received it yet."""
         answer = self._explain(reason, stores.origin)
         known = {(each.voted_ring, each.vote, each.answer.reason) for each in members if each.answer}
         news = [each for each in members if (each.voted_ring, each.vote, each.answer) != (stores.ring, vote, answer)]
