@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from clusterd.admin.names import LinkAddress
 from clusterd.client import Client, NotFound, UsageError
@@ -14,18 +14,20 @@ from clusterd.host.interfaces import ADDRESSES, InterfaceAddress, decode_publish
 
 DEFAULT_IP_VERSION = "ipv4-6"
 """The `ip_version` of a new cluster. IPv4 is preferred for host names with addresses of both families."""
+Choose = Callable[[str, Sequence[InterfaceAddress]], str]
+"""Receives why the host's name is of no use, and the host's addresses. Returns one of them, or "" for none."""
 
 
 def resolve_own_links(
-    given: Mapping[int, LinkAddress], name: str, ip_version: str = DEFAULT_IP_VERSION
+    given: Mapping[int, LinkAddress], name: str, ip_version: str = DEFAULT_IP_VERSION, choose: Choose | None = None
 ) -> dict[int, LinkAddress]:
     """Return this node's links with IP addresses instead of host names. Raises UsageError.
 
-    If no link is given, link 0 uses the address that the node's name resolves to. The configuration stores IP
-    addresses, because a host name may later resolve to a different address.
+    If no link is given, link 0 uses `default_address`. The configuration stores IP addresses, because a host name may
+    later resolve to a different address.
     """
     if not given:
-        return {0: LinkAddress(default_address(name, ip_version))}
+        return {0: LinkAddress(default_address(name, ip_version, choose))}
     found = {link: one._replace(address=_own(link, one.address, ip_version)) for link, one in sorted(given.items())}
     taken: dict[str, int] = {}
     for link, one in found.items():
@@ -61,25 +63,29 @@ def _own(link: int, address: str, ip_version: str) -> str:
     return ip
 
 
-def default_address(name: str, ip_version: str) -> str:
-    """Return the address that the host's name resolves to.
+def default_address(name: str, ip_version: str, choose: Choose | None = None) -> str:
+    """Return the address that the host's name resolves to. Raises UsageError.
 
-    If the name does not resolve, return the host's only IPv4 address, or its only IPv6 address if it has no IPv4
-    address. Raises UsageError.
+    If the name does not resolve, or only to a loopback address as on Debian, return the host's only IPv4 address. A
+    host without IPv4 uses its only IPv6 address. In all other cases, `choose` decides.
     """
-    ip = resolve_address(name, ip_version)
+    ip, usable = resolve_address(name, ip_version), _usable()
+    is_loopback = ip is not None and ipaddress.ip_address(ip.partition("%")[0]).is_loopback
+    if ip is None or is_loopback:
+        preferred = [one for one in usable if ipaddress.ip_address(one.ip).version == 4] or usable
+        if len(preferred) == 1:
+            return preferred[0].ip
+    elif resolver.is_local(ip):
+        return ip
     if ip is None:
-        only = [one.ip for one in _usable() if ipaddress.ip_address(one.ip).version == 4] or [o.ip for o in _usable()]
-        if len(only) == 1:
-            return only[0]
-        raise UsageError(f"this host's name, {name}, does not resolve, and no address is given for link 0", _choice())
-    if ipaddress.ip_address(ip.partition("%")[0]).is_loopback:
-        text = f"this host's name, {name}, resolves to {ip}, a loopback address, which other hosts cannot reach"
-        raise UsageError(text, _choice())
-    if not resolver.is_local(ip):
-        text = f"this host's name, {name}, resolves to {ip}, which is not an address of this host"
-        raise UsageError(text, _choice())
-    return ip
+        reason = f"this host's name, {name}, does not resolve, and no address is given for link 0"
+    elif is_loopback:
+        reason = f"this host's name, {name}, resolves to {ip}, a loopback address, which other hosts cannot reach"
+    else:
+        reason = f"this host's name, {name}, resolves to {ip}, which is not an address of this host"
+    if choose and usable and (chosen := choose(reason, usable)):
+        return chosen
+    raise UsageError(reason, _choice())
 
 
 def _choice(link: int = 0) -> str:

@@ -1,65 +1,102 @@
-"""Changes the active configuration by editing its text, in several steps if necessary."""
+"""Runs planned changes of the configuration (clusterd/config/change_plan.py) and waits for their outcome.
+
+A change becomes active on all nodes at once. It is rolled back everywhere unless all members reconnect in time, on
+every new link and every link that was up before (clusterd/reconfig/trial.py).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from clusterd.client import Client, ClientError, ConfigRefused, Failed, NotFound, OutcomeUnknown, Timeout
-from clusterd.config import amend, device_section
+from clusterd.config import device_section
 from clusterd.config.amend import Edit
+from clusterd.config.change_plan import ConfigChange, node_votes, plan_change, plan_votes
 from clusterd.config.draft import ConfigDraft
 from transport.errors import BadArgument
 
 if TYPE_CHECKING:
-    from clusterd.control.responses import cluster
+    from clusterd.control.responses.cluster import Reloaded
 
+Waiting = Callable[[], AbstractContextManager[object]]
+"""Returns the context in which a change waits for its confirmation, for example one that shows a countdown."""
 MAX_TIMEOUT = 3600.0
 """The longest timeout that the daemon accepts, in seconds."""
 _ROLLBACK_TIME = 60.0
 """Seconds to wait for a rollback after the confirmation window. Disconnected nodes must first rejoin the others."""
 
 
-def change_config(client: Client, edit: Edit, dry_run: bool = False) -> cluster.Reloaded:
-    """Apply an edit to the active configuration and wait until all nodes have confirmed it.
+def change_config(client: Client, edit: Edit, dry_run: bool = False) -> None:
+    """Apply an edit to the active configuration, and wait until all nodes have confirmed it.
 
-    dry_run: only return what would change.
-    Raises NotFound if the edited object no longer exists, Failed if the change was rolled back, and the errors of
-    Client.configure.
+    dry_run: only ask whether the nodes would accept it.
+    Raises NotFound if the edited object no longer exists, and the errors of `run_change`.
     """
-    present = client.config_text()
     with _missing_is_not_found():
-        text = amend.next_version(present["text"].encode(), edit)
-    made = client.configure(text.decode(), present["config_version"], dry_run=dry_run)
-    if window := made.get("confirm_s"):
-        ended = wait_for_confirmation(client, window)
-        if not ended["confirmed"]:
-            raise Failed(
-                f"the change was rolled back on all nodes: {'; '.join(ended['reasons'])}", "nothing was changed"
-            )
-    return made
+        change = prepare_change(client, edit)
+    if dry_run:
+        preview_change(client, change)
+    else:
+        run_change(client, change)
 
 
-def wait_for_confirmation(client: Client, window: float) -> cluster.Confirmed:
-    """Wait until an unconfirmed change is confirmed or rolled back, and return the outcome.
+def prepare_change(client: Client, edit: Edit) -> ConfigChange:
+    """Plan an edit of the daemon's active configuration. Raises BadArgument and ConfigError if it is invalid."""
+    present = client.config_text()
+    return plan_change(present["text"].encode(), present["config_version"], edit)
 
-    window: seconds within which all nodes must confirm the change.
-    Raises OutcomeUnknown if neither happens in time.
+
+def preview_change(client: Client, change: ConfigChange) -> Reloaded:
+    """Return the effect that a change would have. Raises the errors of Client.configure."""
+    return client.configure(change.after.decode(), change.version, dry_run=True)
+
+
+def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcontext) -> dict[str, Any]:
+    """Activate a change on all nodes, and wait until they have confirmed it. Return the outcome.
+
+    Raises the errors of Client.configure and `wait_for_confirmation`.
     """
+    return wait_for_confirmation(client, client.configure(change.after.decode(), change.version), waiting)
+
+
+def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Waiting) -> dict[str, Any]:
+    """Wait until all nodes have confirmed the active change, if it needs that. Return `active` with `confirmed`.
+
+    active: the daemon's answer to the change. `confirmed` is None if the change needs no confirmation.
+    Raises Failed if the change was rolled back, and OutcomeUnknown if there is no outcome in time.
+    """
+    if (window := active.get("confirm_s")) is None:
+        return {**active, "confirmed": None}
     try:
-        return client.config_confirmed(min(window + _ROLLBACK_TIME, MAX_TIMEOUT))
+        with waiting():
+            ended = client.config_confirmed(min(window + _ROLLBACK_TIME, MAX_TIMEOUT))
     except Timeout:
         text = "the change has not been confirmed or rolled back yet"
         raise OutcomeUnknown(text, "run clusterctl status to see which nodes are missing") from None
+    except KeyboardInterrupt as stop:
+        client.close()  # later requests must not wait behind the unanswered one
+        stop.add_note("the change remains active if all nodes confirm it; to roll it back, run `clusterctl undo`")
+        raise
+    outcome = {**active, "confirmed": ended["confirmed"], "config_version": ended["config_version"]}
+    if not ended["confirmed"]:
+        cause = f": {'; '.join(ended['reasons'])}" if ended["reasons"] else " by `clusterctl undo`"
+        text = f"the change was rolled back on all nodes{cause}"
+        raise Failed(text, "the previous configuration is active", **outcome, reasons=ended["reasons"])
+    return outcome
+
+
+def read_draft(client: Client) -> ConfigDraft:
+    """Return the daemon's active configuration, ready for inspection or editing."""
+    return ConfigDraft(client.config_text()["text"].encode())
 
 
 def configured_votes(client: Client, node: int) -> int:
     """Return a node's votes in the configuration, which may differ from its current votes. Raises NotFound."""
-    draft = ConfigDraft(client.config_text()["text"].encode())
     with _missing_is_not_found():
-        return int(amend.last_value(amend.node_section(draft, node), "quorum_votes", "1"))
+        return node_votes(read_draft(client), node)
 
 
 def change_votes(
@@ -67,18 +104,13 @@ def change_votes(
 ) -> None:
     """Change a node's votes one at a time, so that two parts of a split network can never both be quorate.
 
-    Every way to change votes uses this function.
-
     apply:   applies the edit that leads to this number of votes, instead of `change_config`.
     dry_run: only check the first step, because the others are valid only after it.
     """
-    present = configured_votes(client, node)
-    step = 1 if wanted > present else -1
-    edits = {
-        count: partial(amend.set_votes, node=node, votes=count) for count in range(present + step, wanted + step, step)
-    }
+    edits = plan_votes(node, configured_votes(client, node), wanted)
     if edits and dry_run:
-        check_node_change(client, edits[present + step], apply and (lambda edit: apply(edit, present + step)))
+        first = next(iter(edits))
+        check_node_change(client, edits[first], apply and (lambda edit: apply(edit, first)))
     elif edits:
         with device_on_standby(client):
             for count, edit in edits.items():
@@ -108,7 +140,7 @@ def device_on_standby(client: Client) -> Iterator[None]:
 def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) -> None:
     """Change the device's votes one at a time, until they are as `wanted` returns. Do nothing without a device."""
     while True:
-        draft = ConfigDraft(client.config_text()["text"].encode())
+        draft = read_draft(client)
         votes = wanted(draft)
         if device_section.has_votes(draft, votes):
             return
@@ -121,7 +153,7 @@ def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], obje
     preview: checks the edit itself, if it is the first step.
     Raises ConfigRefused if the nodes refuse it.
     """
-    if device_section.device_votes(ConfigDraft(client.config_text()["text"].encode())):
+    if device_section.device_votes(read_draft(client)):
         with suppress(ConfigRefused):  # as in `device_on_standby`
             change_config(client, partial(device_section.step_towards, votes=0), dry_run=True)
             return

@@ -8,12 +8,13 @@ from __future__ import annotations
 import datetime as dt
 from contextlib import suppress
 from itertools import pairwise
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
+from clusterd.admin.node_lookup import find_node
 from clusterd.auth import certificates
 from clusterd.auth.certificates import CertificatePair
 from clusterd.client import Client, NotFound, UsageError
@@ -43,6 +44,40 @@ class NodeCertificates(TypedDict):
     own: Description | None
     cluster: Description | None
     problem: str | None
+
+
+def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, *, dry_run: bool) -> dict[str, Any]:
+    """Install a certificate with its chain and key, all in PEM format. Raises UsageError, Denied and NotFound.
+
+    node: the node's name, id or address; None for the client's own node.
+    """
+    now = dt.datetime.now(dt.UTC)
+    pair = parse_pair(chain, key, now)
+    name = _node_to_change(client, node)
+    done = f"the own certificate of {name} {'would be' if dry_run else 'was'} set"
+    changed = [done] if install(client, name, pair, dry_run) else []
+    result = {"node": name, "own": describe(pair.certificate), "changed": changed, "dry_run": dry_run}
+    return {**result, "warnings": find_warnings(pair, name, now)}
+
+
+def remove_certificate(client: Client, node: str | None, *, dry_run: bool) -> dict[str, Any]:
+    """Remove a node's own certificate, so that all clients get the cluster's. node: see `set_certificate`."""
+    name = _node_to_change(client, node)
+    done = f"the own certificate of {name} {'would be' if dry_run else 'was'} removed"
+    return {"node": name, "changed": [done] if remove(client, name, dry_run) else [], "dry_run": dry_run}
+
+
+def list_certificates(client: Client, node: str | None = None) -> list[NodeCertificates]:
+    """Describe the certificates of one node, or of all if `node` is None. Raises NotFound."""
+    status = client.status()
+    problems = {one["node"]: one["text"] for one in status["problems"] if one["code"].startswith("own_certificate_")}
+    nodes = [find_node(client, node)] if node else status["nodes"]
+    return [describe_node(client, one["name"], problems.get(one["id"])) for one in nodes]
+
+
+def _node_to_change(client: Client, node: str | None) -> str:
+    client.connect().check_change({})
+    return (find_node(client, node) if node else client.status()["node"])["name"]
 
 
 def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:

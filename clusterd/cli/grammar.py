@@ -9,15 +9,10 @@ from __future__ import annotations
 
 from clusterd.cli.command import Argument, Command, CommandGroup, Option
 from clusterd.cli.specs import (
-    cluster,
-    config,
     diagnose,
     host,
     lab,
-    migration,
-    network,
     shared,
-    web,
 )
 from clusterd.host import extensions
 
@@ -63,9 +58,7 @@ GROUPS = {
 }
 
 TOPICS = {
-    "check": (*network.COMMANDS, *diagnose.COMMANDS),
-    "cluster": (*cluster.COMMANDS, *migration.COMMANDS, *web.CERTIFICATES),
-    "change": (*config.COMMANDS,),
+    "check": (*diagnose.COMMANDS,),
     "services": (*shared.COMMANDS, *(one for group in _ADDED.values() for one in group.commands)),
     "host": host.COMMANDS,
     "lab": lab.COMMANDS,

@@ -38,13 +38,13 @@ COMMANDS: dict[str, str | Group] = {
     "help": ".help:help_",
     # Forming a cluster
     "create": ".cluster.create:create",
-    "join": ".cluster.join:add",
+    "join": ".cluster.join:join",
     "leave": ".cluster.leave:leave",
-    "join-info": ".cluster.join:info",
-    "password": ".cluster.join:change_password",
-    "updatecerts": ".cluster.join:certificates",
-    "import": ".cluster.migration:run",
-    "rename": ".config.rename:rename",
+    "join-info": ".cluster.invite:info",
+    "password": ".cluster.invite:password",
+    "updatecerts": ".config.keys:updatecerts",
+    "import": ".cluster.importing:import_",
+    "rename": ".config.nodes:rename_either",
     "expected": ".config.expected:expected",
     "keygen": ".config.keys:keygen",
     "identity": ".config.keys:identity",
@@ -65,9 +65,11 @@ COMMANDS: dict[str, str | Group] = {
         "List, invite, remove, change and restart nodes.",
         {
             "list": ".status.status:nodes",
+            "invite": ".cluster.invite:invite",
+            "remove": ".cluster.leave:remove",
+            "rename": ".config.nodes:rename",
+            "set": ".config.nodes:set_",
             "restart": ".cluster.restart:restart",
-            "invite": ".cluster.join:token",
-            "remove": ".cluster.leave:delnode",
         },
     ),
     "link": Group(
@@ -75,9 +77,9 @@ COMMANDS: dict[str, str | Group] = {
         {
             "list": ".status.status:links",
             "check": ".network.check:check",
-            "add": ".config.configure:link_add",
-            "set": ".config.configure:link_change",
-            "remove": ".config.configure:link_remove",
+            "add": ".config.links:add",
+            "set": ".config.links:set_",
+            "remove": ".config.links:remove",
         },
         aliases={"change": "set"},
     ),
@@ -88,9 +90,12 @@ COMMANDS: dict[str, str | Group] = {
     "config": Group(
         "Show and change the configuration, corosync.conf.",
         {
-            "set": ".config.configure:set_key",
-            "undo": ".config.configure:undo",
-            "reload": ".config.reload:reload",
+            "show": ".config.settings:show",
+            "get": ".config.settings:get",
+            "set": ".config.settings:set_",
+            "edit": ".config.settings:edit",
+            "undo": ".config.settings:undo",
+            "reload": ".config.settings:reload",
         },
     ),
     "key": Group("Manage the cluster key.", {"rotate": ".config.keys:rotate"}),
@@ -183,8 +188,8 @@ ALIASES = {
     "undo": "config undo",
     "reload": "config reload",
     # These take other arguments than their successors, so they have functions of their own.
-    "set-votes": ".config.configure:set_votes",
-    "set-address": ".config.configure:set_address",
+    "set-votes": ".config.nodes:set_votes",
+    "set-address": ".config.nodes:set_address",
 }
 """The words of version 0.3 that the help no longer shows. Scripts use them, so they must keep working."""
 

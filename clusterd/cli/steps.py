@@ -109,6 +109,13 @@ def is_interactive() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
 
+def ask(question: str) -> str:
+    """Ask a question on the terminal, and return the answer without surrounding spaces."""
+    sys.stderr.write(f"{for_terminal(question)} ")
+    sys.stderr.flush()
+    return sys.stdin.readline().strip()
+
+
 def confirm(question: str, yes: bool, option: str = "--yes", accept: Callable[[str], bool] | None = None) -> None:
     """Ask for confirmation on the terminal.
 
@@ -122,8 +129,6 @@ def confirm(question: str, yes: bool, option: str = "--yes", accept: Callable[[s
     if not is_interactive():
         asked = question.removesuffix(" (yes/no)")
         raise UsageError(f"{asked} Cannot ask without a terminal; nothing was changed", f"add {option} to confirm")
-    sys.stderr.write(f"{for_terminal(question)} ")
-    sys.stderr.flush()
-    answer = sys.stdin.readline().strip()
+    answer = ask(question)
     if not (accept(answer) if accept else answer.lower() in ("y", "yes")):
         raise Failed("not confirmed; nothing was changed")

@@ -114,6 +114,11 @@ def node_section(draft: ConfigDraft, node: int) -> Section:
     raise BadArgument(f"no node has the id {node}")
 
 
+def node_names(draft: ConfigDraft) -> dict[str, str]:
+    """Return each node's id, as written, and its name. The name is "" if the node has none."""
+    return {last_value(node, "nodeid"): last_value(node, "name") for node in draft.sections("nodelist", "node")}
+
+
 def node_addresses(draft: ConfigDraft) -> dict[int, dict[int, tuple[str, str]]]:
     """Return the address and port of each node on each link: node id -> link -> (address, port).
 

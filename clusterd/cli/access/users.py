@@ -153,16 +153,25 @@ def _read_password(name: str, file: str | None) -> str:
     return read_new_password(file, f"Password for {name}", (name,))
 
 
+def _format_qr(text: str) -> str:
+    """Return a QR code for the terminal, with two rows of QR modules per text line."""
+    import io
+
+    import segno
+
+    out = io.StringIO()
+    segno.make(text, error="l", micro=False).terminal(out, compact=True, border=2)
+    return out.getvalue().rstrip("\n")
+
+
 def _verify(ui: Terminal, factor: Factor, uri: str) -> Factor:
     """Print the key for the app, and ask for a code. Return the factor with that code used up.
 
     Raises Denied and UsageError.
     """
-    from clusterd.cli.cluster.join import format_qr
-
     out = sys.stderr if ui.json else sys.stdout  # with --json, standard output is reserved for the result
     if out.isatty():
-        out.write(f"Scan this with an authenticator app:\n\n{format_qr(uri)}\n\n")
+        out.write(f"Scan this with an authenticator app:\n\n{_format_qr(uri)}\n\n")
     out.write(f"Key: {factor.key}\nURI: {uri}\n\n")
     out.flush()
     for left in reversed(range(_TRIES if is_interactive() else 1)):

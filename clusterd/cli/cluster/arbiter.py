@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from clusterd.admin.arbiter import Outcome
+    from clusterd.admin.quorum_device import Arbiter
 
 
 def _tie_breaker(text: str) -> str:
@@ -58,24 +59,38 @@ def setup(
     for the token. All nodes must be online. If a step fails, everything is rolled
     back. If the arbiter has moved or was replaced, run this command again.
     """
-    from clusterd.admin.arbiter import set_up_arbiter
     from clusterd.admin.quorum_device import Arbiter
+
+    if certificate and not corosync:
+        raise UsageError("--certificate is only for --corosync", "run `clusterd-qnetd invite` on the arbiter's host")
+    arbiter = Arbiter(addr, port, algorithm, tie_breaker)
+    set_up_here(ui, arbiter, yes, token_file, certificate if corosync else None, dry_run)
+
+
+def set_up_here(
+    ui: Terminal,
+    arbiter: Arbiter,
+    yes: bool,
+    token_file: str | None = None,
+    corosync_files: tuple[str, ...] | None = None,
+    dry_run: bool = False,
+) -> None:
+    """Set up an arbiter, with questions and output on this terminal. pvecm uses this too."""
+    from clusterd.admin.arbiter import set_up_arbiter
 
     def read_token() -> str:
         if token_file is not None:
             return read_secret(token_file)
-        prompt = f"Token from `clusterd-qnetd invite` on {addr} (for corosync-qnetd, see --corosync)"
-        return prompt_secret(prompt, f"clusterctl arbiter setup {addr} --token-file")
+        prompt = f"Token from `clusterd-qnetd invite` on {arbiter.host} (for corosync-qnetd, see --corosync)"
+        return prompt_secret(prompt, f"clusterctl arbiter setup {arbiter.host} --token-file")
 
-    if certificate and not corosync:
-        raise UsageError("--certificate is only for --corosync", "run `clusterd-qnetd invite` on the arbiter's host")
     with ui.client() as client:
         outcome = set_up_arbiter(
             client,
-            Arbiter(addr, port, algorithm, tie_breaker),
+            arbiter,
             read_token=read_token,
             confirm=partial(confirm, yes=yes),
-            corosync_files=certificate if corosync else None,
+            corosync_files=corosync_files,
             dry_run=dry_run,
             report=ui,
         )

@@ -2,139 +2,117 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.cluster.membership import check_not_removed, describe_member
+import click
+
+from clusterd.admin import names
+from clusterd.cli import options, steps
 from clusterd.cli.cluster.new_password import read_new_password
-from clusterd.cli.context import CommandContext
-from clusterd.cli.steps import Steps, is_interactive
-from clusterd.client import UsageError
+from clusterd.cli.declare import argument, command
+from clusterd.cli.output import write_stderr
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import Value, number
 
 if TYPE_CHECKING:
-    from clusterd.admin.new_config import NewCluster
-    from clusterd.config.schema import ClusterConfig
-    from clusterd.state.node_paths import NodePaths
+    from clusterd.admin.membership import NodeOptions
+    from clusterd.host.interfaces import InterfaceAddress
 
 
-def create(context: CommandContext) -> int:
-    from dataclasses import replace
+@command
+@argument("name", "cluster name: up to 15 letters, digits and hyphens", Value(names.cluster_name))
+@options.links
+@click.option("--nodeid", metavar="ID", type=number(1, 65535), help="this node's id; default: 1")
+@click.option("--votes", metavar="V", type=number(1, 65535), help="this node's votes; default: 1")
+@options.secret_file("password", "the cluster password")
+@options.dry_run
+@options.config
+@options.state
+def create(
+    ui: Terminal,
+    name: str,
+    links: Mapping[int, names.LinkAddress],
+    nodeid: int | None,
+    votes: int | None,
+    password_file: str | None,
+    dry_run: bool,
+    config: str | None,
+    state: str | None,
+) -> None:
+    """Create a cluster with this host as its first node.
 
-    from clusterd.admin import addresses, create, guests, leave, names, new_config
-    from clusterd.admin.processes import service
-    from clusterd.admin.undo import resume
+    Without --link0, the address is that of the host's name, or the host's only one; otherwise, the command asks. The
+    link with the highest priority, or else the lowest number, is used first. Leave the password empty to admit nodes
+    only with one-time tokens. If the command is interrupted, run it again.
+    """
+    from clusterd.admin.membership import NodeOptions
+
+    create_here(ui, name, NodeOptions(links, nodeid, votes), password_file, dry_run, config, state)
+
+
+def create_here(
+    ui: Terminal,
+    name: str,
+    node: NodeOptions,
+    password_file: str | None = None,
+    dry_run: bool = False,
+    config: str | None = None,
+    state: str | None = None,
+) -> None:
+    """Create a cluster, with questions and output on this terminal. pvecm uses this too."""
+    from clusterd.admin import new_cluster
     from clusterd.state.node_paths import node_paths
 
-    where = node_paths(context["config"], context["state"], context.socket())
-    where.check_permission()
-    _lock = None if context["dry-run"] else resume.lock_host_files(where)  # held until this process exits
-    if (present := create.find_same_cluster(where, context["NAME"])) is not None:
-        return _complete(context, where, present)
-    create.check_no_corosync_cluster(where)
-    node, alone = create.host_name(), create.standalone_config(where)
-    if alone is not None and context["nodeid"] not in (None, alone.me):
-        raise UsageError(f"this host's files belong to node id {alone.me}", "omit --nodeid")
-    guests.check_no_pmxcfs_guests(where)
-    nodeid = (context["nodeid"] or 1) if alone is None else alone.me
-    links = addresses.resolve_own_links(names.given_links(dict(context.values)), node)
-    new = new_config.NewCluster(context["NAME"], node, links, nodeid, context["votes"] or 1)
-    steps = Steps(context)
-    for warning in (*_loopback_warnings(new), *_duplicate_name(new)):
-        steps.warn(warning)
-    if context["dry-run"]:
-        return _print_plan(context, where, new, steps.warnings)
-    password = _password(context, new)
-    for obstacle in service.find_obstacles(where):
-        steps.warn(obstacle)
-    leave.finish_leaving(where, steps)
-    started = create.create_cluster(where, replace(new, password=password), steps)
-    answer = {
-        "cluster": new.cluster,
-        "node": {"id": new.nodeid, "name": new.node, "addresses": [one.address for one in links.values()]},
-        "config": str(where.config),
-        "pid": started.pid,
-        "systemd": started.systemd,
-        "changed": [f"cluster {new.cluster} was created"],
-        "warnings": steps.warnings,
-        "steps": steps.done,
-    }
-    context.print_answer(answer, lambda: _next_steps(new, started.systemd))
-    return 0
+    can_ask = steps.is_interactive() and not ui.json
+
+    def get_password(known_names: Collection[str], is_new: bool) -> str:
+        if password_file is None and not (can_ask and is_new):
+            return ""
+        prompt = "New password for adding nodes (empty: one-time tokens only)"
+        return read_new_password(password_file, prompt, known_names)
+
+    result = new_cluster.create_cluster(
+        node_paths(config, state, ui.socket()),
+        name,
+        node,
+        get_password=get_password,
+        choose_address=_ask_for_address if can_ask else None,
+        dry_run=dry_run,
+        report=ui,
+    )
+    ui.print_answer(result, lambda: _describe(name, result))
 
 
-def _complete(context: CommandContext, where: NodePaths, present: ClusterConfig) -> int:
-    """Complete an interrupted creation, and report which steps were missing, if any."""
-    from clusterd.admin import create, new_config
-    from clusterd.admin.processes import service
-
-    answer, steps = describe_member(context, present), Steps(context)
-    name, cluster = present.name_of(present.me), present.cluster_name
-    if len(present.transport.nodes) > 1:  # other hosts have joined, so nothing is missing
-        with context.client() as client:
-            check_not_removed(client, present)
-    elif not context["dry-run"]:
-        file = context["password-file"]
-        password = "" if file is None else read_new_password(file, "", (cluster, name))
-        for obstacle in service.find_obstacles(where):
-            steps.warn(obstacle)
-        create.create_cluster(where, new_config.NewCluster(cluster, name, {}, present.me, password=password), steps)
-    answer |= {"exists": True, "config": str(where.config), "text": present.text.decode("utf-8", "replace")}
-    answer |= {"pid": service.running_pid(where), "systemd": service.uses_systemd(where)}
-    answer |= {"changed": steps.done, "warnings": steps.warnings, "steps": steps.done}
-    already = f"{name} is already a member of cluster {cluster}"
-    context.print_answer(answer, lambda: already if steps.done else f"{already}; nothing was changed")
-    return 0
+def _ask_for_address(reason: str, choices: Sequence[InterfaceAddress]) -> str:
+    """Ask which of this host's addresses link 0 should use. Return "" if the user enters nothing."""
+    rows = [f"  {index}  {one.ip} ({one.interface})" for index, one in enumerate(choices, 1)]
+    write_stderr("\n".join([f"{reason[0].upper()}{reason[1:]}. Its addresses are:", *rows]))
+    known = {str(index): one.ip for index, one in enumerate(choices, 1)} | {one.ip: one.ip for one in choices}
+    while answer := steps.ask(f"At which one should other nodes reach this host? (1 to {len(choices)})"):
+        if answer in known:
+            return known[answer]
+    return ""
 
 
-def _loopback_warnings(new: NewCluster) -> list[str]:
-    """Return a warning for each link that uses a loopback address, which works only between nodes on the same host."""
-    from ipaddress import ip_address
-
-    loops = [link for link, one in new.links.items() if ip_address(one.address.partition("%")[0]).is_loopback]
-    return [f"link {link} uses a loopback address: other hosts cannot join over it" for link in loops]
-
-
-def _duplicate_name(new: NewCluster) -> list[str]:
-    """Return a warning if another cluster on these networks has the same name."""
-    from clusterd.admin import discovery
-
-    found = discovery.warn_of_same_name(new.cluster, {one.address for one in new.links.values()})
-    return [f"{found}; choose another name, or change it later with `clusterctl rename`"] if found else []
-
-
-def _password(context: CommandContext, new: NewCluster) -> str:
-    file = context["password-file"]
-    if file is None and (context.json or not is_interactive()):
-        return ""
-    prompt = "New password for adding nodes (empty: one-time tokens only)"
-    return read_new_password(file, prompt, (new.cluster, new.node))
-
-
-def _print_plan(context: CommandContext, where: NodePaths, new: NewCluster, warnings: list[str]) -> int:
-    """Print the result of --dry-run."""
-    from clusterd.admin import new_config
-
-    text = new_config.create_config(new, bytes(32)).decode()
-    text = text.replace(bytes(32).hex(), "(generated at creation)")
-    answer = {"dry_run": True, "exists": False, "config": str(where.config), "text": text}
-    answer |= {"changed": [f"cluster {new.cluster} would be created"], "warnings": warnings}
-    plan = f"cluster {new.cluster} would be created with this {where.config}:\n\n{text}"
-    context.print_answer(answer, lambda: plan)
-    return 0
-
-
-def _next_steps(new: NewCluster, systemd: bool) -> str:
+def _describe(cluster: str, result: Mapping[str, Any]) -> str:
+    if result.get("exists"):
+        already = f"{result['node']['name']} is already a member of cluster {cluster}"
+        return already if result["steps"] else f"{already}; nothing was changed"
+    if result.get("dry_run"):
+        return f"cluster {cluster} would be created with this {result['config']}:\n\n{result['text']}"
     lines = [
         "",
-        f"Cluster {new.cluster} is running with one node, {new.node}. Next steps:",
+        f"Cluster {cluster} is running with one node, {result['node']['name']}. Next steps:",
         "",
         "  clusterctl status         show the state of the cluster",
+        "  clusterctl node invite    create a one-time token for adding a host",
         "  clusterctl join-info      print the connection details for adding a host",
-        "  clusterctl join-token     create a one-time token for adding a host",
         "",
         "Links need little bandwidth, but a latency below 5 ms. Keep storage, backup and",
         "migration traffic off their networks. To measure the latency, run:",
-        "  clusterctl check-network",
+        "  clusterctl link check",
     ]
-    if not systemd:
+    if not result["systemd"]:
         lines += ["", "This host has no systemd. After each boot, run: clusterctl start"]
     return "\n".join(lines)

@@ -1,66 +1,99 @@
-"""`key rotate`, `keygen` and `identity`: create cluster keys and this node's private key."""
+"""`key rotate`, `keygen`, `identity` and `updatecerts`: create and renew keys and certificates."""
 
 from __future__ import annotations
 
-from clusterd.cli.config.reload import report
-from clusterd.cli.context import CommandContext
+from pathlib import Path
+
+import click
+
+from clusterd.cli import options
+from clusterd.cli.config.settings import describe_reload
+from clusterd.cli.declare import argument, command
+from clusterd.cli.output import write_stderr
+from clusterd.cli.steps import confirm
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import LOCAL_FILE
 
 
-def rotate(context: CommandContext) -> int:
+@command
+@options.dry_run
+def rotate(ui: Terminal, dry_run: bool) -> None:
+    """Replace the cluster key on all nodes.
 
-    with context.client() as client:
-        answer = client.rotate_key(dry_run=bool(context["dry-run"]))
-    context.print_answer(answer, lambda: report(answer, bool(context["dry-run"])))
-    return 0
-
-
-def keygen(context: CommandContext) -> int:
-    from pathlib import Path
-
-    from clusterd.client import Conflict, Failed
-    from clusterd.config.authkey import NEW_KEY, make_authkey
-
-    path = Path(context["FILE"])
-    if path.exists():
-        raise Conflict(f"{path} already exists", "nothing was changed")
-    try:
-        if not context["dry-run"]:
-            make_authkey(path)
-    except OSError as error:
-        raise Failed(f"{path}: {error.strerror}") from None
-    done = "a new key would be written" if context["dry-run"] else "new key written, readable only by its owner"
-    context.print_answer({"file": str(path), "bytes": NEW_KEY}, lambda: f"{path}: {done}")
-    return 0
+    Each member writes the new key to its authkey file. Offline nodes fetch it when they come back online. The old key
+    expires after 30 seconds.
+    """
+    with ui.client() as client:
+        result = client.rotate_key(dry_run=dry_run)
+    ui.print_answer(result, lambda: describe_reload(result, dry_run))
 
 
-def identity(context: CommandContext) -> int:
-    """Print this host's public key. Create the private key first if there is none."""
-    import os
+@command
+@argument("file", "file to create; it must not exist", LOCAL_FILE)
+@options.dry_run
+def keygen(ui: Terminal, file: str, dry_run: bool) -> None:
+    """Write a new cluster key to a file.
 
-    from clusterd.client import Failed
-    from clusterd.config import authkey
+    This is only needed for clusters that are set up manually: `create` generates a key automatically, and `key rotate`
+    replaces the key on all nodes.
+    """
+    from clusterd.admin import keys
+
+    result = keys.create_cluster_key(Path(file), dry_run=dry_run)
+    done = "a new key would be written" if dry_run else "new key written, readable only by its owner"
+    ui.print_answer(result, lambda: f"{result['file']}: {done}")
+
+
+@command
+@options.config
+@options.dry_run
+def identity(ui: Terminal, config: str | None, dry_run: bool) -> None:
+    """Print this host's public key for the nodelist.
+
+    If the private key does not exist, it is created in identity.key next to the configuration file. This is only needed
+    for clusters that are set up manually: `create` and `join` do it automatically.
+    """
+    from clusterd.admin import keys
     from clusterd.state.node_paths import node_paths
 
-    place = node_paths(context["config"], None, context.socket())
-    place.check_permission()
-    path = place.identity
-    create = not path.exists()
-    if not path.parent.is_dir():
-        hint = "run `clusterctl install` first" if place.is_default else "create it first"
-        raise Failed(f"the directory {path.parent} does not exist", hint)
-    if create and context["dry-run"]:
-        text = f"{path}: a new key would be written"
-        context.print_answer({"identity": None, "file": str(path), "changed": [text]}, lambda: text)
-        return 0
-    if place.is_default:
-        place.make_directories()
-    try:
-        with place.owner_rights():
-            if create:
-                place.write(path, os.urandom(authkey.IDENTITY))
-            public = authkey.public_half(authkey.read_identity(path)).hex()
-    except (OSError, authkey.KeyFileError) as error:
-        raise Failed(f"{path}: {error.strerror}" if isinstance(error, OSError) else str(error)) from None
-    changed = [f"{path}: new key written"] if create else []
-    context.print_answer({"identity": public, "file": str(path), "changed": changed}, lambda: public)
-    return 0
+    result = keys.ensure_identity(node_paths(config, None, ui.socket()), dry_run=dry_run)
+    ui.print_answer(result, lambda: result["identity"] or result["changed"][0])
+
+
+@command
+@click.option("--force", is_flag=True, help="renew this node's certificate even if it is not due")
+@click.option("--new-authority", is_flag=True, help="also replace the CA, and thus all certificates")
+@click.option("--ssh", is_flag=True, help="also let root use SSH between the nodes")
+@click.option("-y", "--yes", is_flag=True, help="with --ssh: trust the new keys without asking")
+@options.dry_run
+def updatecerts(ui: Terminal, force: bool, new_authority: bool, ssh: bool, yes: bool, dry_run: bool) -> None:
+    """Create missing certificates and renew expiring ones.
+
+    The daemon does this automatically once a day, and whenever nodes join or leave. clusterd does not use SSH, but
+    crmsh and Proxmox VE's migration do. For them, run `updatecerts --ssh` on every node, and then again to accept the
+    later keys.
+    """
+    from clusterd.admin import keys
+
+    def confirm_keys(new: list[str]) -> None:
+        write_stderr("\n".join(["New SSH keys in the cluster's files:", *(f"  {key}" for key in new)]))
+        question = "Each login key becomes root on this host. Do they match `ssh-keygen -lf` on their hosts? (yes/no)"
+        confirm(question, yes or dry_run)
+
+    with ui.client() as client:
+        result = keys.update_certificates(
+            client,
+            force=force,
+            new_authority=new_authority,
+            confirm_ssh_keys=confirm_keys if ssh else None,
+            dry_run=dry_run,
+        )
+    ui.print_answer(result, lambda: describe_certificates(result["made"], dry_run))
+    for warning in result.get("warnings", ()):
+        ui.warn(warning)
+
+
+def describe_certificates(made: list[str], dry_run: bool = False) -> str:
+    """Return a line for each certificate or key that was created."""
+    lines = [f"{'would create' if dry_run else 'created'} {one}" for one in made]
+    return "\n".join(lines) or "all certificates are already valid"

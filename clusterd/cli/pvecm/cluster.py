@@ -1,35 +1,49 @@
-"""`pvecm create`, `add`, `delnode` and `updatecerts`: run the matching clusterctl commands."""
+"""`pvecm create`, `add`, `delnode` and `updatecerts`: run the same workflows as clusterctl."""
 
 from __future__ import annotations
 
-import contextlib
-import io
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from clusterd.admin import names
 from clusterd.cli.output import printable, write, write_stderr
-from clusterd.cli.pvecm.clusterctl import clusterctl
+from clusterd.cli.pvecm.clusterctl import run_like_clusterctl
 from clusterd.cli.pvecm.status import connect
 from clusterd.cli.pvecm.syntax import Failure
+from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import UsageError
 
-if TYPE_CHECKING:
-    from clusterd.control.responses.status import Node
+
+def create(clustername: str, nodeid: int | None, votes: int | None, **links: names.LinkAddress | None) -> int:
+    """Ask for a password for adding nodes, then create the cluster."""
+    from clusterd.admin.membership import NodeOptions
+    from clusterd.cli.cluster.create import create_here
+
+    node = NodeOptions(names.given_links(links), nodeid, votes)
+    return run_like_clusterctl(lambda ui: create_here(ui, clustername, node))
 
 
-def create(clustername: str, **options: Any) -> int:
-    return clusterctl(["create", clustername, *_options(options)])
-
-
-def add(hostname: str, use_ssh: bool | None = None, **options: Any) -> int:
+def add(
+    hostname: str,
+    fingerprint: str | None,
+    force: bool | None,
+    nodeid: int | None,
+    use_ssh: bool | None,
+    votes: int | None,
+    **links: names.LinkAddress | None,
+) -> int:
     """Ask for the cluster's password or a one-time token, then join the cluster."""
+    from clusterd.admin.membership import NodeOptions
+    from clusterd.cli.cluster.join import Questions, join_here
+
     if use_ssh:
         raise Failure(
-            f"clusterd does not use SSH: run `clusterctl join-token` on {hostname}, then "
-            f"`clusterctl add {quote(hostname)}` on this host, and enter the token "
+            f"clusterd does not use SSH: run `clusterctl node invite` on {hostname}, then "
+            f"`clusterctl join {quote(hostname)}` on this host, and enter the token "
             "(in a script, pass it with `--token-file FILE`)"
         )
-    return clusterctl(["add", hostname, *_options(options)])
+    node = NodeOptions(names.given_links(links), nodeid, votes)
+    return run_like_clusterctl(lambda ui: join_here(ui, hostname, fingerprint, node, Questions(), bool(force)))
 
 
 def delnode(node: str) -> int:
@@ -38,43 +52,37 @@ def delnode(node: str) -> int:
     Refuses to remove or kill an online node, because its vote may be needed for quorum. Guests do not prevent the
     removal: their host may continue to run them outside the cluster.
     """
-    from clusterd.admin import authority_clients, exposure, leave
-    from clusterd.cli.cluster.leave import describe_review
-
-    notes: list[str] = []
-
-    def confirm(found: Node) -> bool:
-        notes.extend(authority_clients.find_affected(client, found["name"]))
-        return True
+    from clusterd.admin import removal
+    from clusterd.admin.node_lookup import find_node
+    from clusterd.cli.cluster.leave import describe_jobs, describe_review
 
     with connect() as client:
         try:
-            removed, left = leave.remove_node(
-                client, node, leave=False, force=True, confirm=confirm, report=lambda _: None, warn=notes.append
-            )
+            find_node(client, node)  # for Proxmox VE, an unknown node is an error
+            result = removal.remove_node(client, node, force=True, confirm=lambda question: None)
         except UsageError:
             raise Failure("Cannot delete myself from cluster!") from None
-        review = exposure.find_exposures(client, removed["name"])
-    write(f"Killing node {removed['id']}\n")
-    if left.guests:
-        write_stderr(f"nodes/{removed['name']} still contains the guests {', '.join(map(str, left.guests))}")
-    if left.jobs:
-        write_stderr(f"references to {removed['name']} remain in {left.describe_jobs()}")
-    write_stderr("\n".join([*map(printable, notes), describe_review(removed["name"], review)]))
+    if not result["changed"]:
+        raise Failure(f"{node} has just been removed by another command")
+    name = result["node"]["name"]
+    write(f"Killing node {result['node']['id']}\n")
+    if result["guests"]:
+        write_stderr(f"nodes/{name} still contains the guests {', '.join(map(str, result['guests']))}")
+    if result["jobs"]:
+        write_stderr(f"references to {name} remain in {describe_jobs(result)}")
+    write_stderr("\n".join([*map(printable, result["warnings"]), describe_review(result)]))
     return 0
 
 
 def certificates(force: bool | None, silent: bool | None, **_: Any) -> int:
-    with contextlib.redirect_stdout(io.StringIO()) if silent else contextlib.nullcontext():
-        return clusterctl(["updatecerts", *_options({"force": force})])
+    """Create missing certificates and renew expiring ones."""
+    from clusterd.admin.keys import update_certificates
+    from clusterd.cli.config.keys import describe_certificates
 
+    def update(ui: Terminal) -> None:
+        with ui.client() as client:
+            made = update_certificates(client, force=bool(force))["made"]
+        if not silent:
+            ui.print(describe_certificates(made))
 
-def _options(given: dict[str, Any]) -> list[str]:
-    """Return the options as arguments of clusterctl."""
-    words: list[str] = []
-    for name, value in given.items():
-        if value is True:
-            words.append(f"--{name}")
-        elif value not in (None, False):
-            words += [f"--{name}", str(value)]
-    return words
+    return run_like_clusterctl(update)

@@ -1,16 +1,20 @@
-"""Runs commands of clusterctl for pvecm."""
+"""Runs pvecm's workflows with the questions, hints and exit statuses of clusterctl."""
 
 from __future__ import annotations
 
-from clusterd.cli.main import call
+from collections.abc import Callable
+
+from clusterd.cli.main import run_with_hints
 from clusterd.cli.pvecm.syntax import Failure
+from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import ClientError
 
 
-def clusterctl(words: list[str]) -> int:
-    """Run a command and return its exit status. Raises Failure with the command's error and exit status."""
+def run_like_clusterctl(function: Callable[[Terminal], None]) -> int:
+    """Call a function with a Terminal, and return 0. Raises Failure with the error and exit status of clusterctl."""
+    ui = Terminal()
     try:
-        return call(words)
+        return run_with_hints(ui, lambda: function(ui))
     except ClientError as error:
         raise Failure(describe(error), error.exit_status) from None
 

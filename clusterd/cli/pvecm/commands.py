@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from clusterd.cli.pvecm.syntax import Command, Parameter, cluster_name, integer, link_address
+from clusterd.admin.names import cluster_name, link_address
+from clusterd.cli.pvecm.syntax import Command, Parameter, integer
 
 LINKS = tuple(
     Parameter(

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 from typing import TYPE_CHECKING
 
 from clusterd.cli.output import write
-from clusterd.cli.pvecm.clusterctl import clusterctl
+from clusterd.cli.pvecm.clusterctl import run_like_clusterctl
 from clusterd.cli.pvecm.status import cluster_status
 from clusterd.cli.pvecm.syntax import Failure
+from clusterd.cli.terminal import Terminal
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
@@ -20,6 +19,10 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
 
     force: replace a configured arbiter, and give it as many votes as Proxmox VE does if the number of nodes is odd.
     """
+    from clusterd.admin.quorum_device import Arbiter
+    from clusterd.cli.cluster.arbiter import set_up_here
+    from quorum.device.types import DEFAULT_PORT
+
     status = _checked_status()
     if status.get("qdevice") is not None and not force:
         raise Failure("QDevice already configured!")
@@ -29,17 +32,23 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
             "Clusters with an odd node count are not officially supported!\n"
             f"`clusterctl qdevice setup {address}` sets up an arbiter that votes only while the number is even."
         )
-    return clusterctl(["qdevice", "setup", address, *(["--algorithm", "lms", "--yes"] if odd else [])])
+    arbiter = Arbiter(address, DEFAULT_PORT, "lms" if odd else None, None)
+    return run_like_clusterctl(lambda ui: set_up_here(ui, arbiter, yes=odd))
 
 
 def remove() -> int:
+    """Remove the arbiter without asking."""
+    from clusterd.admin.arbiter import remove_arbiter
+    from clusterd.admin.report import Recorder
+
+    def remove_silently(ui: Terminal) -> None:
+        with ui.client() as client:
+            remove_arbiter(client, confirm=lambda question: None, dry_run=False, report=Recorder())
+        write("\nRemoved Qdevice.\n")
+
     if _checked_status().get("qdevice") is None:
         raise Failure("No QDevice configured!")
-    with contextlib.redirect_stdout(io.StringIO()):
-        result = clusterctl(["qdevice", "remove", "--yes"])
-    if result == 0:
-        write("\nRemoved Qdevice.\n")
-    return result
+    return run_like_clusterctl(remove_silently)
 
 
 def _checked_status() -> Status:

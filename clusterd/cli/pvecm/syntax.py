@@ -64,20 +64,6 @@ def integer(least: int) -> Callable[[str], int]:
     return convert
 
 
-def link_address(text: str) -> str:
-    """Check `[address=]ADDRESS[,priority=N]` and return it unchanged."""
-    from clusterd.admin import names
-
-    names.link_address(text)
-    return text
-
-
-def cluster_name(text: str) -> str:
-    from clusterd.admin import names
-
-    return names.cluster_name(text)
-
-
 def boolean(text: str) -> bool:
     """Convert a flag's value, which is "" if the flag was given without one."""
     known = {"": True, "1": True, "on": True, "yes": True, "true": True}

@@ -1,73 +1,77 @@
-"""`certificate set`, `certificate show` and `certificate remove`."""
+"""`certificate set`, `show` and `remove`: manage certificates from other authorities for the web service."""
 
 from __future__ import annotations
 
-import datetime as dt
 import time
+from typing import TYPE_CHECKING
 
-from clusterd.admin import own_certificate
-from clusterd.admin.leave import find_node
-from clusterd.admin.own_certificate import Description, NodeCertificates
-from clusterd.cli.context import CommandContext
+import click
+
+from clusterd.cli import options
+from clusterd.cli.cluster.join import wrap_fingerprint
+from clusterd.cli.declare import argument, command
 from clusterd.cli.output import printable
-from clusterd.cli.steps import Steps, check_may_change
-from clusterd.client import Client, UsageError
-from clusterd.host.own_certificate import MAX_BYTES
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import LOCAL_FILE, MEMBER
+from clusterd.client import UsageError
+
+if TYPE_CHECKING:
+    from clusterd.admin.own_certificate import Description, NodeCertificates
+
+_node = click.option("--node", metavar="NODE", type=MEMBER, help="name, id or address of the node; default: this node")
 
 
-def set_(context: CommandContext) -> int:
-    now, dry_run, steps = dt.datetime.now(dt.UTC), bool(context["dry-run"]), Steps(context)
-    chain = _read_file(context["CHAIN"])
-    pair = own_certificate.parse_pair(chain, _read_file(context["KEY"]) if context["KEY"] else chain, now)
-    with context.client() as client:
-        check_may_change(client)
-        node = _chosen_node(context, client)
-        changed = own_certificate.install(client, node, pair, dry_run)
-    about = own_certificate.describe(pair.certificate)
-    assert about is not None
-    done = f"the own certificate of {node} {'would be' if dry_run else 'was'} set"
-    if not context.json:
-        context.print(done if changed else f"{node} already has this certificate; nothing was changed")
-        context.print("\n".join(_describe(about)))
-    for warning in own_certificate.find_warnings(pair, node, now):
-        steps.warn(warning)
-    if context.json:
-        answer = {"node": node, "own": about, "changed": [done] if changed else [], "dry_run": dry_run}
-        context.print_json({**answer, "warnings": steps.warnings})
-    return 0
+@command
+@argument("chain", "PEM file with the certificate, followed by its chain", LOCAL_FILE)
+@argument("key", "PEM file with its private key; default: CHAIN", LOCAL_FILE, required=False)
+@_node
+@options.dry_run
+def set_(ui: Terminal, chain: str, key: str | None, node: str | None, dry_run: bool) -> None:
+    """Install your own certificate for a node.
+
+    Clients that use one of its host names get this certificate at once. All others, such as joining hosts, still get
+    the one from the cluster's authority. You must renew it yourself; certbot can run this command as its deploy hook.
+    """
+    from clusterd.admin.own_certificate import set_certificate
+
+    pem = _read_file(chain)
+    private = _read_file(key) if key else pem
+    with ui.client() as client:
+        result = set_certificate(client, node, pem, private, dry_run=dry_run)
+    already = f"{result['node']} already has this certificate; nothing was changed"
+    ui.print_answer(result, lambda: "\n".join([*(result["changed"] or [already]), *_describe(result["own"])]))
+    for warning in result["warnings"]:
+        ui.warn(warning)
 
 
-def show(context: CommandContext) -> int:
-    with context.client() as client:
-        status = client.status()
-        problems = {
-            one["node"]: one["text"] for one in status["problems"] if one["code"].startswith("own_certificate_")
-        }
-        nodes = [find_node(client, context["node"])] if context["node"] else status["nodes"]
-        found = [own_certificate.describe_node(client, node["name"], problems.get(node["id"])) for node in nodes]
-    context.print_answer({"nodes": found}, lambda: "\n\n".join(map(_describe_node, found)))
-    return 0
+@command
+@click.option("--node", metavar="NODE", type=MEMBER, help="name, id or address of a node; default: all nodes")
+def show(ui: Terminal, node: str | None) -> None:
+    """Show the certificates of the nodes."""
+    from clusterd.admin.own_certificate import list_certificates
+
+    with ui.client() as client:
+        found = list_certificates(client, node)
+    ui.print_answer({"nodes": found}, lambda: "\n\n".join(map(_describe_node, found)))
 
 
-def remove(context: CommandContext) -> int:
-    dry_run = bool(context["dry-run"])
-    with context.client() as client:
-        check_may_change(client)
-        node = _chosen_node(context, client)
-        changed = own_certificate.remove(client, node, dry_run)
-    done = f"the own certificate of {node} {'would be' if dry_run else 'was'} removed"
-    already = f"{node} already uses only the cluster's certificate; nothing was changed"
-    answer = {"node": node, "changed": [done] if changed else [], "dry_run": dry_run}
-    context.print_answer(answer, lambda: done if changed else already)
-    return 0
+@command
+@_node
+@options.dry_run
+def remove(ui: Terminal, node: str | None, dry_run: bool) -> None:
+    """Remove a node's own certificate."""
+    from clusterd.admin.own_certificate import remove_certificate
 
-
-def _chosen_node(context: CommandContext, client: Client) -> str:
-    return (find_node(client, context["node"]) if context["node"] else client.status()["node"])["name"]
+    with ui.client() as client:
+        result = remove_certificate(client, node, dry_run=dry_run)
+    already = f"{result['node']} already uses only the cluster's certificate; nothing was changed"
+    ui.print_answer(result, lambda: "".join(result["changed"]) or already)
 
 
 def _read_file(path: str) -> bytes:
     """Return the content of a file. Raises UsageError."""
+    from clusterd.host.own_certificate import MAX_BYTES
+
     try:
         with open(path, "rb") as file:
             data = file.read(MAX_BYTES + 1)
@@ -94,11 +98,10 @@ def _describe_node(found: NodeCertificates) -> str:
 
 
 def _describe(about: Description) -> list[str]:
-    end, pairs = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(about["end"])), about["fingerprint"].split(":")
+    end = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(about["end"]))
     return [
         printable(f"  Names:        {', '.join(about['names'])}"),
         printable(f"  Issuer:       {about['issuer']}"),
         f"  Valid until:  {end}{' (expired)' if about['end'] <= time.time() else ''}",
-        f"  Fingerprint:  {':'.join(pairs[:16])}:",
-        f"                {':'.join(pairs[16:])}",
+        f"  Fingerprint:  {wrap_fingerprint(about['fingerprint'], 16)}",
     ]

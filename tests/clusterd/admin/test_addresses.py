@@ -42,6 +42,22 @@ def test_r030_a_host_name_without_a_usable_address_is_an_error(name: str, reason
     assert refused.value.hint == "add --link0 with one of 192.0.2.1 (eth0), 198.51.100.1 (eth1)"
 
 
+@pytest.mark.parametrize("name", ["loop", "nobody"])
+def test_a_host_with_one_address_needs_no_name(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Debian's installer maps the name to 127.0.1.1."""
+    monkeypatch.setattr(addresses, "list_addresses", lambda: HERE[:2])
+    assert addresses.resolve_own_links({}, name) == {0: LinkAddress("192.0.2.1")}
+
+
+@pytest.mark.parametrize("name", ["loop", "elsewhere", "nobody"])
+def test_the_user_chooses_among_several_addresses(name: str) -> None:
+    """Without a choice, the error is the same as without a terminal."""
+    links = addresses.resolve_own_links({}, name, choose=lambda reason, usable: usable[1].ip)
+    assert links == {0: LinkAddress("198.51.100.1")}
+    with pytest.raises(UsageError, match=name):
+        addresses.resolve_own_links({}, name, choose=lambda reason, usable: "")
+
+
 def test_r041_link_0_uses_the_address_of_the_hosts_name() -> None:
     """Without options, link 0 uses the address that the host's name resolves to."""
     assert addresses.resolve_own_links({}, "hp1") == {0: LinkAddress("192.0.2.1")}

@@ -40,6 +40,7 @@ OTHERS = """
     node remove n3 --yes;
     recover --yes 3; backup out --passphrase-file in; expected 2; config reload; config undo;
     link add 2 n1=10.0.2.1 n2=10.0.2.2 n3=10.0.2.3; link set 0 --priority 2; link remove 1;
+    node set n2 --votes 2; node rename n2 db2; config show; config get totem.token; config edit;
     set-address n2 10.0.0.9; set-votes n2 2; config set totem.token 3000; rename --cluster new; key rotate;
     arbiter setup 127.0.0.1 --yes; arbiter status; arbiter remove --yes; fs cas a --revision 0; fs cat file;
     fs edit file; fs ls; fs grep x; fs stat file; fs rm file; fs mkdir d; fs mv file b; fs apply parts;

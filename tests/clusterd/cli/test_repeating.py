@@ -36,6 +36,8 @@ CLUSTER = {
     "set-votes": "set-votes n2 2",
     "set": "set totem.token 900",
     "rename": "rename --node n3 n9",
+    "node set": "node set n2 --votes 2",
+    "node rename": "node rename n3 n9",
     "expected": "expected 3",
     "reload": "reload",
     "delnode": "delnode n3 --yes",
@@ -50,6 +52,7 @@ CLUSTER = {
 """Commands that set a state of the cluster."""
 ACTIONS = {
     "join-token": "creates another token",
+    "config edit": "opens the editor each time",
     "keygen": "creates another key, and never replaces a file",
     "key rotate": "replaces the key each time",
     "restart": "restarts the services each time",
@@ -74,7 +77,7 @@ QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
     *("user list", "api-token list", "compat status", "certificate show", "storage list"),
-    *("help", "version"),
+    *("help", "version", "config show", "config get"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""

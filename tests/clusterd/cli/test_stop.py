@@ -37,7 +37,7 @@ def test_a_daemon_that_does_not_reply(
         output = pid if "--property=MainPID" in words else result if "--property=Result" in words else ""
         return SimpleNamespace(returncode=0, stdout=f"{output}\n")
 
-    monkeypatch.setattr(host, "checked_paths", lambda _: None)
+    monkeypatch.setattr(host, "checked_paths", lambda _: NodePaths(socket="unused"))
     monkeypatch.setattr(service, "uses_systemd", lambda _: True)
     monkeypatch.setattr(service, "running_pid", lambda _: None)
     monkeypatch.setattr(service, "systemctl", systemctl)

@@ -199,6 +199,7 @@ Address:      10.0.0.1
     [
         (JOIN_TOKEN, ("10.0.0.1", TOKEN)),
         (JOIN_INFO, (INFO, "")),
+        (f"{TOKEN}\n\n  clusterctl join 10.0.0.1", ("10.0.0.1", TOKEN)),
         (f"echo {TOKEN} | clusterctl add 10.0.0.1:8009 --token-file -", ("10.0.0.1:8009", TOKEN)),
         (f"{INFO}\n{TOKEN}", (INFO, TOKEN)),
         (f"{INFO[:70]}\n{INFO[70:]}", (INFO, "")),

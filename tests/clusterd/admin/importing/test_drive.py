@@ -27,6 +27,7 @@ from clusterd.admin.importing import (
     programs,
     progress,
     to_corosync,
+    workflow,
 )
 from clusterd.admin.importing.findings import Findings
 from clusterd.admin.importing.host_steps import HostChangeover
@@ -34,7 +35,6 @@ from clusterd.admin.importing.key_agreement import KeyAgreement
 from clusterd.admin.importing.lockstep import Report, Stack, Stage
 from clusterd.admin.processes import replaced_units, service
 from clusterd.admin.stopped_node import StoppedNode
-from clusterd.cli.cluster import migration
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Failed, OutcomeUnknown, Timeout
 from clusterd.host import resolver
@@ -291,7 +291,7 @@ def test_a_node_that_was_killed_after_its_first_report_can_go_back(host: OldHost
 def test_a_dry_run_does_not_continue_an_interrupted_import(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_import(host)
     progress.write(host.place, progress.Progress("clusterd", cleared=True))
-    monkeypatch.setattr(migration, "checked_paths", lambda context: host.place)
+    monkeypatch.setattr("clusterd.state.node_paths.node_paths", lambda *arguments: host.place)
     monkeypatch.setattr(drive, "run", lambda *arguments: pytest.fail("it continued"))
     assert main(["import", "--dry-run"]) == 0
 
@@ -364,8 +364,7 @@ def test_a_missing_node_is_named_and_not_awaited_forever(
     monkeypatch.setattr(drive, "_DEADLINE", 0)
     with pytest.raises(error, match="hp2"):
         drive.run(changeover, MagicMock(find_silent=lambda seconds: set()), announced.append)
-    migration._announce(context := MagicMock(), "clusterd", announced[0])
-    assert ("--undo --without hp2" in context.print_note.call_args[0][0]) == begun
+    assert ("--undo --without hp2" in workflow.describe_waiting("clusterd", announced[0])[-1]) == begun
 
 
 def test_a_device_without_certificates_is_told_how_to_get_them(host: OldHost) -> None:

@@ -60,7 +60,7 @@ def test_updatecerts_dry_run_changes_nothing(ctl: Ctl, node: ServedNode, monkeyp
 
 @pytest.fixture
 def add(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """Return a function that runs `clusterctl add` up to the first request, and returns the secret to be sent."""
+    """Return a function that runs `clusterctl join` up to the first request, and returns the secret to be sent."""
 
     def send(_: object) -> None:
         raise Failed("sent")
@@ -82,7 +82,7 @@ def test_printed_commands_contain_no_secret(ctl: Ctl):
     """Other users could read a secret on the new host's command line."""
     token, *lines = ctl("join-token").out.splitlines()
     assert tokens.is_token(token) and token not in "".join(lines)
-    assert lines[-1] == "  clusterctl add 127.77.0.1"
+    assert lines[-1] == "  clusterctl join 127.77.0.1"
     assert "--token" not in ctl("join-info").out
 
 
@@ -111,8 +111,9 @@ def test_token_is_read_from_a_file_or_standard_input(add, tmp_path: Path):
 
 def test_token_is_prompted_for(add, monkeypatch: pytest.MonkeyPatch):
     """The prompt accepts a token or a password. Without a terminal, the hint names the option to use."""
-    assert "run `clusterctl add 127.0.0.1 --token-file FILE`" in add().err
+    assert "run `clusterctl join 127.0.0.1 --token-file FILE`" in add().err
     monkeypatch.setattr(steps, "is_interactive", lambda: True)
+    monkeypatch.setattr("clusterd.admin.https_client.check_reachable", lambda *_: None)
     typed = iter([f" {TOKEN} ", "CORRECTHORSEBATTERYSTAPLES", TOKEN.partition(".")[0]])
     monkeypatch.setattr("getpass.getpass", lambda _: next(typed))
     assert add().sent == [TOKEN]

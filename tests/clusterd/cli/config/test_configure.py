@@ -31,7 +31,7 @@ def test_change_is_logged_before_waiting(ctl: Ctl, on_trial: ServedNode, monkeyp
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("clusterd.cli.config.configure._wait_for_confirmation", interrupted)
+    monkeypatch.setattr("clusterd.client.Client.config_confirmed", interrupted)
     assert ctl("set", "totem.token", "900").status == 130
     assert "changed the configuration" in on_trial.backend.entries[-1]["text"]
 
@@ -111,3 +111,21 @@ def test_offline_node_keeps_a_known_address(ctl: Ctl, node: ServedNode) -> None:
     assert ctl(*words).status == 0
     node.backend.quorate = False
     assert ctl("link", "change", "0", "n1=10.8.0.1", "n2=10.8.0.2", "n3=10.8.0.3").status == 4
+
+
+@pytest.mark.parametrize(
+    "new, old",
+    [
+        ("node set n2 --votes 2", "set-votes n2 2"),
+        ("node set n2 --address 10.0.0.2 --link 1", "set-address n2 10.0.0.2 --link 1"),
+        ("node rename n2 db2", "rename --node n2 db2"),
+    ],
+)
+def test_old_words_have_the_same_result(ctl: Ctl, new: str, old: str) -> None:
+    first, second = (ctl(*line.split(), "--dry-run", "--json").json for line in (new, old))
+    assert first == second and first["diff"]
+
+
+@pytest.mark.parametrize("options", ["", "--link 1", "--votes 2 --link 1", "--votes 2 --address 10.0.0.2"])
+def test_node_set_makes_exactly_one_change(ctl: Ctl, node: ServedNode, options: str) -> None:
+    assert (ctl("node", "set", "n2", *options.split()).status, node.backend.config) == (2, CONFIG)

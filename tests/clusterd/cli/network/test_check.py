@@ -68,7 +68,7 @@ def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     run = ctl("check-network")
     assert run.status == 3
     assert "(this host is not in a cluster: run `clusterctl create NAME` or `clusterctl add ADDR`" in run.err
-    assert ". To measure without a cluster, run `clusterctl check-network --listen`" in run.err
+    assert ". To measure without a cluster, run `clusterctl link check --listen`" in run.err
 
 
 def test_measures_another_host(ctl: Ctl, node: ServedNode):
@@ -100,7 +100,7 @@ def test_listen(ctl: Ctl, node: ServedNode):
     assert run.status == 0
     code, *lines = run.out.splitlines()
     assert code == CODE and CODE not in "".join(lines)  # not in the command, which other users could read
-    assert "  clusterctl check-network 10.0.0.1 10.0.1.1" in lines
+    assert "  clusterctl link check 10.0.0.1 10.0.1.1" in lines
     assert "Link 0: 50 packets from 10.0.0.9:5405, none lost." in run.out.splitlines()
     assert node.backend.network.asked == [(one_time_code.code_secret(CODE), 300.0, True)]
     node.backend.network.heard = []
@@ -112,7 +112,7 @@ def test_listen(ctl: Ctl, node: ServedNode):
 @pytest.mark.parametrize(
     "line, told",
     [
-        ("10.0.0.9", "run `clusterctl check-network 10.0.0.9 --code-file FILE`"),
+        ("10.0.0.9", "run `clusterctl link check 10.0.0.9 --code-file FILE`"),
         ("--code-file -", "missing argument ADDR"),
         ("--links 0", "--links and --ports require --listen"),
         ("--listen --links 0", "--listen uses the ports of the running clusterd"),

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from clusterd.admin import audit
-from clusterd.cli.pvecm import qdevice
 from clusterd.cli.pvecm import status as status_command
 from clusterd.cli.pvecm.__main__ import main
 from clusterd.cli.pvecm.commands import COMMANDS
@@ -330,10 +329,11 @@ def test_online_node_is_not_removed(pvecm: Pvecm):
 
 def test_delnode_lists_remaining_guests(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """Notes about the guests and references left behind go to stderr, because scripts parse stdout."""
-    from clusterd.admin import leave
+    from clusterd.admin import removal
 
-    gone, left = {"id": 3, "name": "n3"}, leave.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
-    monkeypatch.setattr(leave, "remove_node", lambda *_, **options: (gone, left))
+    node.backend.members = [1, 2]
+    left = removal.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
+    monkeypatch.setattr(removal, "find_leftovers", lambda *_: left)
     status, out, err = pvecm("delnode", "n3")
     assert (status, out) == (0, "Killing node 3\n")
     assert err.startswith(
@@ -356,7 +356,7 @@ def test_joining_over_ssh_names_the_replacement(pvecm: Pvecm):
     """Playbooks for Proxmox VE use this option."""
     status, out, err = pvecm("add", "10.0.0.1", "-use_ssh")
     assert (status, out) == (255, "")
-    assert "clusterd does not use SSH" in err and "`clusterctl add 10.0.0.1`" in err
+    assert "clusterd does not use SSH" in err and "`clusterctl join 10.0.0.1`" in err
 
 
 def test_errors_of_clusterctl_have_no_prefix(pvecm: Pvecm, node: ServedNode):
@@ -370,8 +370,10 @@ def test_errors_of_clusterctl_have_no_prefix(pvecm: Pvecm, node: ServedNode):
 
 def test_qdevice_has_the_checks_of_proxmox(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """The checks come before any change, with the messages of Proxmox VE (203, 217)."""
-    ran: list[list[str]] = []
-    monkeypatch.setattr(qdevice, "clusterctl", lambda words: ran.append(words) or 0)
+    ran: list[object] = []
+    setup = "clusterd.cli.cluster.arbiter.set_up_here"
+    monkeypatch.setattr(setup, lambda ui, arbiter, yes: ran.append((arbiter.host, arbiter.algorithm, yes)))
+    monkeypatch.setattr("clusterd.admin.arbiter.remove_arbiter", lambda *_, **options: ran.append("remove"))
     odd = "Clusters with an odd node count are not officially supported!\n"
     assert pvecm("qdevice", "setup", "10.0.0.9")[2].startswith(odd)
     assert pvecm("qdevice", "remove")[2] == "No QDevice configured!\n"
@@ -389,8 +391,7 @@ def test_qdevice_has_the_checks_of_proxmox(pvecm: Pvecm, node: ServedNode, monke
     assert pvecm("qdevice", "remove") == (0, "\nRemoved Qdevice.\n", "")
     node.backend.members = [1]
     assert pvecm("qdevice", "remove")[2] == "All nodes must be online! Node n2 is offline, aborting.\n"
-    setup = ["qdevice", "setup", "10.0.0.9"]
-    assert ran == [[*setup, "--algorithm", "lms", "--yes"], setup, ["qdevice", "remove", "--yes"]]
+    assert ran == [("10.0.0.9", "lms", True), ("10.0.0.9", None, False), "remove"]
 
 
 def test_a_host_is_not_added_from_a_member(pvecm: Pvecm):

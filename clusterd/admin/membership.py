@@ -1,0 +1,71 @@
+"""Checks whether this host is already the node that `create` or `join` would make it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from clusterd.admin.addresses import resolve_address
+from clusterd.admin.names import LinkAddress
+from clusterd.client import Client, Conflict, UsageError
+from clusterd.config.schema import ClusterConfig
+from clusterd.text import plural
+
+
+class NodeOptions(NamedTuple):
+    """An administrator's choices for a new node. Missing links and None stand for the defaults.
+
+    links: link -> this host's address.
+    """
+
+    links: Mapping[int, LinkAddress] = {}
+    nodeid: int | None = None
+    votes: int | None = None
+
+    def check(self) -> None:
+        """Raise UsageError if a number is too large for the protocol."""
+        for option, value in (("--nodeid", self.nodeid), ("--votes", self.votes)):
+            if value is not None and value > 65535:
+                raise UsageError(f"{option}: the maximum is 65535")
+
+
+def check_not_removed(client: Client, config: ClusterConfig) -> None:
+    """Raise Conflict if the other nodes have removed this host from its cluster."""
+    if client.status()["cluster"].get("removed"):
+        text = f"this host was removed from cluster {config.cluster_name}"
+        raise Conflict(text, "run `clusterctl leave`, then add this host again")
+
+
+def describe_member(config: ClusterConfig, options: NodeOptions, dry_run: bool) -> dict[str, Any]:
+    """Return the result for a host that is already in the cluster.
+
+    Raises Conflict if the options ask for a different address, node id or number of votes.
+    """
+    _check_options(config, options)
+    me = config.transport.nodes[config.me]
+    return {
+        "cluster": config.cluster_name,
+        "node": {"id": me.id, "name": me.name, "addresses": list(me.addresses.values())},
+        "dry_run": dry_run,
+        "changed": [],
+        "warnings": [],
+        "steps": [],
+    }
+
+
+def _check_options(config: ClusterConfig, options: NodeOptions) -> None:
+    me = config.transport.nodes[config.me]
+    already = f"{me.name} is already in cluster {config.cluster_name}"
+    for link, wanted in options.links.items():
+        present = me.addresses.get(link)
+        if present is None:
+            raise Conflict(f"{already}, which has no link {link}", f"run `clusterctl link add {link}`")
+        spellings = {present, resolve_address(present, config.ip_version)}
+        if spellings.isdisjoint({wanted.address, resolve_address(wanted.address, config.ip_version)}):
+            hint = f"run `clusterctl set-address {me.name} {wanted.address} --link {link}`"
+            raise Conflict(f"{already}, with the address {present} on link {link}", hint)
+    if options.votes not in (None, me.votes):
+        hint = f"run `clusterctl set-votes {me.name} {options.votes}`"
+        raise Conflict(f"{already}, with {plural(me.votes, 'vote')}", hint)
+    if options.nodeid not in (None, me.id):
+        raise Conflict(f"{already}, with the id {me.id}", "omit --nodeid")

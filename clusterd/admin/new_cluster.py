@@ -1,0 +1,111 @@
+"""Makes this host the first node of a new cluster: checks and questions first, then the steps of create.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from ipaddress import ip_address
+from typing import Any
+
+from clusterd.admin import addresses, create, discovery, guests, leave
+from clusterd.admin.membership import NodeOptions, check_not_removed, describe_member
+from clusterd.admin.new_config import NewCluster, create_config
+from clusterd.admin.processes import service
+from clusterd.admin.report import Recorder, Report
+from clusterd.admin.undo import resume
+from clusterd.client import Client, UsageError
+from clusterd.config.schema import ClusterConfig
+from clusterd.state.node_paths import NodePaths
+
+GetPassword = Callable[[Collection[str], bool], str]
+"""Returns the password for adding nodes, or "" for none.
+
+Its arguments are the names that make a password weak, and True if the cluster is new. Otherwise, it must not prompt.
+"""
+
+
+def create_cluster(
+    paths: NodePaths,
+    name: str,
+    options: NodeOptions,
+    *,
+    get_password: GetPassword,
+    choose_address: addresses.Choose | None = None,
+    dry_run: bool,
+    report: Report,
+) -> dict[str, Any]:
+    """Create a cluster on this host, or complete an interrupted creation. The result has `exists` if it was there.
+
+    choose_address: called if no link is given and the address of link 0 is not obvious.
+    Raises UsageError, Denied, Failed and OSError, and Conflict if this host is in another cluster.
+    """
+    options.check()
+    paths.check_permission()
+    if not dry_run:
+        resume.lock_host_files(paths)
+    recorder = Recorder(report)
+    if (present := create.find_same_cluster(paths, name)) is not None:
+        return _complete(paths, present, options, get_password, dry_run, recorder)
+    new = _plan(paths, name, options, choose_address, recorder)
+    if dry_run:
+        text = create_config(new, bytes(32)).decode().replace(bytes(32).hex(), "(generated at creation)")
+        result = {"dry_run": True, "exists": False, "config": str(paths.config), "text": text}
+        return result | {"changed": [f"cluster {name} would be created"], "warnings": recorder.warnings}
+    password = get_password((name, new.node), True)
+    for obstacle in service.find_obstacles(paths):
+        recorder.warn(obstacle)
+    leave.finish_leaving(paths, recorder)
+    started = create.create_cluster(paths, replace(new, password=password), recorder)
+    return {
+        "cluster": name,
+        "node": {"id": new.nodeid, "name": new.node, "addresses": [one.address for one in new.links.values()]},
+        "config": str(paths.config),
+        "pid": started.pid,
+        "systemd": started.systemd,
+        "changed": [f"cluster {name} was created"],
+        "warnings": recorder.warnings,
+        "steps": recorder.steps,
+    }
+
+
+def _plan(
+    paths: NodePaths, name: str, options: NodeOptions, choose_address: addresses.Choose | None, report: Report
+) -> NewCluster:
+    """Check this host, fill in the defaults, and warn about choices that are probably mistakes."""
+    create.check_no_corosync_cluster(paths)
+    node, standalone = create.host_name(), create.standalone_config(paths)
+    if standalone is not None and options.nodeid not in (None, standalone.me):
+        raise UsageError(f"this host's files belong to node id {standalone.me}", "omit --nodeid")
+    guests.check_no_pmxcfs_guests(paths)
+    links = addresses.resolve_own_links(options.links, node, choose=choose_address)
+    for link, one in links.items():
+        if ip_address(one.address.partition("%")[0]).is_loopback:
+            report.warn(f"link {link} uses a loopback address: other hosts cannot join over it")
+    if same := discovery.warn_of_same_name(name, {one.address for one in links.values()}):
+        report.warn(f"{same}; choose another name, or change it later with `clusterctl rename`")
+    nodeid = (options.nodeid or 1) if standalone is None else standalone.me
+    return NewCluster(name, node, links, nodeid, options.votes or 1)
+
+
+def _complete(
+    paths: NodePaths,
+    present: ClusterConfig,
+    options: NodeOptions,
+    get_password: GetPassword,
+    dry_run: bool,
+    recorder: Recorder,
+) -> dict[str, Any]:
+    """Complete an interrupted creation, and report the steps that were missing, if any."""
+    result = describe_member(present, options, dry_run)
+    node, cluster = present.name_of(present.me), present.cluster_name
+    if len(present.transport.nodes) > 1:  # other hosts have joined, so nothing is missing
+        with Client(paths.socket, name="clusterctl") as client:
+            check_not_removed(client, present)
+    elif not dry_run:
+        password = get_password((cluster, node), False)
+        for obstacle in service.find_obstacles(paths):
+            recorder.warn(obstacle)
+        create.create_cluster(paths, NewCluster(cluster, node, {}, present.me, password=password), recorder)
+    result |= {"exists": True, "config": str(paths.config), "text": present.text.decode("utf-8", "replace")}
+    result |= {"pid": service.running_pid(paths), "systemd": service.uses_systemd(paths)}
+    return result | {"changed": recorder.steps, "warnings": recorder.warnings, "steps": recorder.steps}

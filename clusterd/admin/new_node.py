@@ -1,0 +1,148 @@
+"""Makes this host a node of an existing cluster: checks and questions first, then the steps of join.py."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from clusterd.admin import create, https_client, join, names, storages
+from clusterd.admin.guests import check_no_pmxcfs_guests, find_guests
+from clusterd.admin.join_info import JoinInfo
+from clusterd.admin.membership import NodeOptions, check_not_removed, describe_member
+from clusterd.admin.processes import service
+from clusterd.admin.report import Recorder, Report
+from clusterd.admin.undo import resume
+from clusterd.auth import tokens
+from clusterd.client import Client, Conflict, Denied, Failed
+from clusterd.config.schema import ClusterConfig
+from clusterd.netcheck.findings import Finding, worst_level
+from clusterd.state.file_swap import FileSwap
+from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first
+
+
+class JoinQuestions(Protocol):
+    """Supplies what only the administrator knows. Each method may raise a ClientError to cancel the join."""
+
+    def get_secret(self, member: JoinInfo) -> tuple[str, str]:
+        """Return a token or the cluster's password, and the code of the second factor, or "" if none is at hand."""
+
+    def get_code(self, refusal: Denied) -> str:
+        """Return the code of the second factor, without which the member has refused the password."""
+
+    def trust_fingerprint(self, member: JoinInfo, fingerprint: str) -> bool:
+        """Return True if the member's certificate should have this fingerprint."""
+
+
+def join_cluster(
+    paths: NodePaths,
+    member: JoinInfo,
+    options: NodeOptions,
+    questions: JoinQuestions,
+    *,
+    force: bool = False,
+    dry_run: bool,
+    report: Report,
+) -> dict[str, Any]:
+    """Join the cluster of a member. If this host is already in it, the result's `changed` is empty.
+
+    force: join despite local guests, clock differences and a bad network.
+    Raises Conflict if this host is in another cluster, Failed with all objections, and the errors of JoinAttempt.
+    """
+    options.check()
+    paths.check_permission()
+    name, swap = names.node_name(create.host_name()), FileSwap(paths)
+    if not swap.pending and (present := create.cluster_config(paths)) is not None:
+        return _check_membership(paths, present, member, options, dry_run)
+    create.check_no_corosync_cluster(paths)
+    secret, code = questions.get_secret(member)  # before taking the lock, because users may take a while
+    if not dry_run:
+        swap = resume.lock_host_files(paths)
+        if (present := create.cluster_config(paths)) is not None:
+            return _check_membership(paths, present, member, options, dry_run)
+    check_no_pmxcfs_guests(paths)
+    guests, others = find_guests(paths, create.node_names(paths))
+    port, recorder = https_client.find_port(member.address, member.port), Recorder(report)
+    remote = https_client.HttpsClient(member.address, port, _choose_trust(member, secret, questions))
+    votes = 1 if options.votes is None else options.votes
+    request = join.JoinRequest(name, options.links, secret, options.nodeid, votes, force, code)
+    attempt = join.JoinAttempt(paths, swap, remote, request, recorder)
+    recorder(f"{member.address} is a member of cluster {attempt.contact_member()} and has the expected certificate")
+    try:
+        plan = attempt.check(guests)
+    except Denied as error:
+        if error.details.get("reason") != "code_required":
+            raise
+        request.code = questions.get_code(error)
+        plan = attempt.check(guests)
+    _report_plan(name, plan, others, recorder)
+    _report_network(attempt.measure_network(plan, guests), force, recorder)
+    for obstacle in service.find_obstacles(paths):
+        recorder.warn(obstacle)
+    pid = None
+    if not dry_run:
+        pid = attempt.run(plan, guests).pid
+        storages.allow_configured(paths, recorder, recorder.warn)
+        service.wait_for_companions(paths)
+    return {
+        "cluster": plan.cluster,
+        "node": {"id": plan.nodeid, "name": name, "addresses": list(plan.addresses.values())},
+        "dry_run": dry_run,
+        "pid": pid,
+        "changed": [f"{name} joined cluster {plan.cluster}"],
+        "warnings": recorder.warnings,
+        "steps": recorder.steps,
+    }
+
+
+def _choose_trust(member: JoinInfo, secret: str, questions: JoinQuestions) -> https_client.Trust:
+    """Return the check of the member's certificate: by a known fingerprint, else by the token, else by asking."""
+    if member.fingerprint:
+        return https_client.trust_fingerprint(member.fingerprint)
+    if tokens.is_token(secret):
+        return lambda found: tokens.fingerprint_part(found) == secret.partition(".")[2]
+    return lambda found: questions.trust_fingerprint(member, found)
+
+
+def _report_plan(name: str, plan: join.JoinPlan, old_guests: tuple[str, ...], report: Report) -> None:
+    """Report the outcome of the cluster's checks. Raises Failed if it has objections."""
+    for warning in plan.warnings:
+        report.warn(warning)
+    if plan.problems:
+        raise Failed("; ".join(plan.problems), "nothing was changed", problems=plan.problems)
+    addresses = ", ".join(f"link {link}: {address}" for link, address in sorted(plan.addresses.items()))
+    report(f"{name} can join as node {plan.nodeid} ({addresses})")
+    if old_guests:
+        guests = f"guests from a former cluster: {join_first(old_guests)}"
+        report(f"this host's old files will be quarantined, including {guests}")
+
+
+def _report_network(findings: list[Finding], force: bool, report: Report) -> None:
+    """Report the quality of the network. Raises Failed if it is unsuitable, unless `force` is True."""
+    bad = [
+        " ".join(filter(None, (one["message"], one["advice"], one["command"])))
+        for one in findings
+        if one["level"] == "bad"
+    ]
+    if bad and not force:
+        raise Failed("; ".join(bad), "nothing was changed; to join anyway, add --force", problems=bad)
+    for one in findings:
+        if one["level"] != "good":
+            report.warn(f"{one['message']} {one['advice']}".strip())
+    if worst_level(findings) == "good":
+        report("; ".join(one["message"].rstrip(".") for one in findings))
+
+
+def _check_membership(
+    paths: NodePaths, config: ClusterConfig, member: JoinInfo, options: NodeOptions, dry_run: bool
+) -> dict[str, Any]:
+    """Return the result for a host that is already in the member's cluster.
+
+    Raises Conflict if the host is in another cluster, was removed from this one, or differs from the options. Raises
+    NoDaemon if that cannot be checked.
+    """
+    with Client(paths.socket, name="clusterctl") as client:
+        if not join.is_member(config, member.address, client):
+            text = f"this host is already in a cluster: {config.cluster_name}"
+            raise Conflict(text, "run `clusterctl leave` first")
+        check_not_removed(client, config)
+    return {**describe_member(config, options, dry_run), "pid": None}

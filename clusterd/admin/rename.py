@@ -1,0 +1,140 @@
+"""Renames the cluster, or a node together with its files."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterd.admin import discovery
+from clusterd.admin.node_lookup import find_node
+from clusterd.admin.reconfigure import ChangeReport, apply_change
+from clusterd.admin.report import Recorder, Report
+from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NotFound, UsageError
+from clusterd.config import amend
+from clusterd.jobs import certificate_renewal
+from clusterd.paths import RENAMING, certificate_path, key_path
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.files import Entry
+    from clusterd.control.responses.status import Node
+
+
+def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+    """Rename the cluster, and warn if a cluster nearby has the same name. Raises the errors of `apply_change`."""
+    nodes = client.nodes()["nodes"]
+    links = [address for node in nodes if node["local"] for address in node["addresses"]]
+    same = discovery.warn_of_same_name(new, links, [address for node in nodes for address in node["addresses"]])
+    report.warn(same)
+    edit = partial(amend.set_totem, key="cluster_name", text=new)
+    result = apply_change(client, edit, dry_run, report, f"the cluster was renamed to {new}")
+    return {**result, "warnings": [same] if same else []}
+
+
+def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+    """Change a node's name in the configuration, then move its files. A second call completes an interrupted one.
+
+    wanted: the node's name, id or address.
+    Raises Conflict if the new name belongs to another node or has files, and the errors of `apply_change`.
+    """
+    result: dict[str, Any] = {"dry_run": dry_run}
+    names = {node["name"]: node["id"] for node in client.nodes()["nodes"]}
+    if new not in names:
+        node = find_node(client, wanted)
+        old: str | None = node["name"]
+        _check_no_files(client, node["name"], new)
+        result = _change_name(client, node, new, dry_run, report)
+    else:
+        old = _find_interrupted(client, wanted, new, names)
+    if old is None:
+        edit = partial(amend.set_node, node=names[new], key="name", text=new)
+        already = f"{new} is already the name of a node, and no other node is called {wanted}"
+        return {**apply_change(client, edit, dry_run, report, f"{wanted} was renamed to {new}", already), "steps": []}
+    recorder = Recorder(report)
+    if dry_run:
+        recorder(f"nodes/{old} would be moved to nodes/{new}")
+    else:
+        _move_files(client, old, new, recorder)
+        client.remove(RENAMING)
+        for certificate in certificate_renewal.renew_certificates(client):
+            recorder(f"created {certificate}")
+        report.note(f"\nTo rename the host as well, run this on it: hostnamectl set-hostname {new}")
+    return {**result, "steps": recorder.steps}
+
+
+def _change_name(client: Client, node: Node, new: str, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+    """Record the old and the new name in the tree, then change the name in the configuration."""
+    edit = partial(amend.set_node, node=node["id"], key="name", text=new)
+    if not dry_run:
+        # Use a transaction, because the store can move whole directories only after its first transaction.
+        record = {"op": "put", "path": RENAMING, "data": f"{node['name']}\n{new}\n".encode()}
+        client.transaction([{"op": "mkdir", "path": "priv", "parents": True}, record])
+    try:
+        return apply_change(client, edit, dry_run, report, f"{node['name']} was renamed to {new}")
+    except (ConfigRefused, Conflict, Failed, UsageError):  # the name is unchanged
+        if not dry_run:
+            with contextlib.suppress(ClientError):
+                client.remove(RENAMING)
+        raise
+
+
+def _find_interrupted(client: Client, wanted: str, new: str, names: Collection[str]) -> str | None:
+    """Return the old name of a node that has been renamed, but whose files have not been moved yet.
+
+    names: the current names of all nodes.
+    Return None if nothing is left to do. Raises Conflict if `new` is the name of another node.
+    """
+    with contextlib.suppress(NotFound, ValueError):
+        was, now = client.cat(RENAMING)["data"].decode().split()
+        if now == new and was not in names and (wanted == was or find_node(client, wanted)["name"] == new):
+            return was
+    try:
+        renamed = find_node(client, wanted)["name"] == new
+    except NotFound:
+        renamed = not _exists(client, f"nodes/{wanted}")  # otherwise, these files belong to another node
+    if renamed:
+        return None
+    raise Conflict(f"a node named {new} already exists", "nothing was changed")
+
+
+def _check_no_files(client: Client, old: str, new: str) -> None:
+    """Raise Conflict if the new directory contains files, for example those of a removed node."""
+    if files := _list_files(client, new):
+        hint = f"move or remove the files in nodes/{new}, then rename {old}"
+        raise Conflict(f"nodes/{new} is not empty: {files[0]}", hint)
+
+
+def _list_files(client: Client, node: str) -> list[str]:
+    """Return the files in a node's directory, except for its certificate, which is recreated."""
+    own = (certificate_path(node), key_path(node))
+    return [one["path"] for one in _list_entries(client, node) if one["type"] != "dir" and one["path"] not in own]
+
+
+def _list_entries(client: Client, node: str) -> list[Entry]:
+    """Return all entries below a node's directory, sorted by path; empty if the directory does not exist."""
+    try:
+        return client.ls(f"nodes/{node}", recursive=True)["entries"]
+    except NotFound:
+        return []
+
+
+def _move_files(client: Client, old: str, new: str, report: Report) -> None:
+    """Move the node's directory, including its guests, in one change."""
+    if not _exists(client, f"nodes/{old}"):
+        return
+    if _exists(client, f"nodes/{new}"):  # created in the meantime by a certificate renewal or by hand
+        _check_no_files(client, old, new)
+        obsolete = [entry["path"] for entry in reversed(_list_entries(client, new))]
+        # The store refuses this transaction if another entry has been added since.
+        client.transaction([{"op": "rm", "path": path} for path in (*obsolete, f"nodes/{new}")])
+    client.move(f"nodes/{old}", f"nodes/{new}")
+    report(f"moved the files from nodes/{old} to nodes/{new}")
+
+
+def _exists(client: Client, path: str) -> bool:
+    try:
+        client.stat(path)
+    except NotFound:
+        return False
+    return True

@@ -1,0 +1,163 @@
+"""`config show`, `get`, `set`, `edit`, `undo` and `reload`: read and change corosync.conf."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+
+from clusterd.cli import options
+from clusterd.cli.config.progress import ChangeProgress, confirmed_change, describe_effect, run_change
+from clusterd.cli.declare import argument, command
+from clusterd.cli.output import printable, write_stderr
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import Value
+from clusterd.client import ConfigRefused, UsageError
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.cluster import Reloaded
+
+
+def _parse_key(text: str) -> str:
+    if not re.fullmatch(r"[a-z_]+\.[a-z_0-9]+", text):
+        raise ValueError("expected SECTION.KEY, such as totem.token")
+    if text == "totem.config_version":
+        raise ValueError("the version is incremented automatically with every change")
+    return text
+
+
+def _complete_key(ui: Terminal, typed: str) -> Iterable[str]:
+    from clusterd.admin.settings import list_defaults
+
+    return list_defaults().keys() - {"totem.config_version", "totem.key"}
+
+
+@command
+def show(ui: Terminal) -> None:
+    """Print the active corosync.conf."""
+    with ui.client() as client:
+        result = client.config_text()
+    ui.print_answer(result, lambda: result["text"].removesuffix("\n"))
+
+
+@command
+@argument("key", "SECTION.KEY, such as totem.token", Value(complete=_complete_key))
+def get(ui: Terminal, key: str) -> None:
+    """Print the value of a key in corosync.conf.
+
+    If the key is not set, this prints its default, with a note on stderr. Nodes and links have their numbers in the
+    key, as in nodelist.node.1.name and totem.interface.0.mcastport.
+    """
+    from clusterd.admin.settings import read_setting
+
+    with ui.client() as client:
+        result = read_setting(client, key)
+    value = result["default"] if result["value"] is None else result["value"]
+    if ui.json:
+        ui.print_json(result)
+        return
+    if result["value"] is None:
+        write_stderr(f"{key} is not set" + ("" if value is None else "; this is its default"))
+    if value is not None:
+        ui.print(printable(value))
+
+
+@command
+@argument("key", "SECTION.KEY, such as totem.token", Value(_parse_key, _complete_key))
+@argument("value", "new value", required=False)
+@click.option("--unset", is_flag=True, help="remove the key and use its default value")
+@options.dry_run
+@confirmed_change
+def set_(ui: Terminal, key: str, value: str | None, unset: bool, dry_run: bool) -> None:
+    """Change a key in corosync.conf."""
+    from clusterd.admin.reconfigure import set_key
+
+    if (value is None) != unset:
+        raise UsageError("specify either a value or --unset", "clusterctl config set --help")
+    run_change(ui, partial(set_key, key=key, value=value, dry_run=dry_run))
+
+
+@command
+@options.dry_run
+@confirmed_change
+def edit(ui: Terminal, dry_run: bool) -> None:
+    """Change corosync.conf in your editor.
+
+    Uses $VISUAL or $EDITOR, and increments config_version for you. If the nodes refuse the text, you can edit it again.
+    It is kept in a private file until it has been applied.
+    """
+    from clusterd.admin.reconfigure import replace_text
+    from clusterd.cli import steps
+    from clusterd.cli.files.editor import PrivateCopy
+
+    with ui.client() as client:
+        client.connect().check_change({})
+        seen = client.config_text()
+        with PrivateCopy("corosync.conf", seen["text"].encode()) as copy:
+            while True:
+                client.close()  # no connection is needed while the user edits
+                copy.edit()
+                text = copy.read().decode(errors="replace")
+                copy.kept = text != seen["text"]
+                try:
+                    result = replace_text(client, seen, text, dry_run=dry_run, report=ChangeProgress(ui))
+                    break
+                except (ConfigRefused, UsageError) as error:
+                    if ui.json or not steps.is_interactive():
+                        raise
+                    write_stderr(error.summary)
+                    if steps.ask("Edit it again? (yes/no)").lower() not in ("y", "yes"):
+                        raise
+            copy.kept = copy.kept and dry_run
+    if ui.json:
+        ui.print_json(result | {"copy": copy.path} if copy.kept else result)
+    elif copy.kept:
+        ui.print(f"nothing was changed; your text was saved in {copy.path}")
+
+
+@command
+@options.dry_run
+def undo(ui: Terminal, dry_run: bool) -> None:
+    """Roll back an unconfirmed configuration change.
+
+    Unconfirmed changes are also rolled back automatically after a minute, unless all members reconnect on every new
+    link and every link that was up before.
+    """
+    with ui.client() as client:
+        result = client.config_back(dry_run=dry_run)
+    done = "the last change was rolled back on all nodes"
+    ui.print_answer(result, lambda: describe_effect(result) if dry_run else done)
+
+
+@command
+@options.dry_run
+def reload(ui: Terminal, dry_run: bool) -> None:
+    """Apply this node's edited corosync.conf to all nodes.
+
+    First edit corosync.conf on this node and increment its config_version. The file is applied to all members at the
+    same time. If any member rejects it, nothing is changed and all errors are printed (exit 2). The change is rolled
+    back unless all members reconnect within a minute, on every new link and every link that was up before.
+    """
+    with ui.client() as client:
+        before = client.status()["cluster"]["config_version"]
+        result = client.reload(dry_run=dry_run)
+    unchanged = not result["changed"] and result["config_version"] == before
+    already = f"configuration version {before} is already active; nothing was changed"
+    ui.print_answer(result, lambda: already if unchanged else describe_reload(result, dry_run))
+
+
+def describe_reload(result: Reloaded, dry_run: bool) -> str:
+    """Describe the effect of a configuration change, or its expected effect if `dry_run` is set."""
+    would = "; these changes would be applied" if dry_run and result["changed"] else ""
+    lines = [f"configuration version {result['config_version']} is active{would}"]
+    lines += [f"  changed        {change}" for change in result["changed"]] or ["  nothing changed"]
+    lines += [f"  needs restart  {change}" for change in result["needs_restart"]]
+    lines += [f"  warning        {warning}" for warning in result.get("warnings", ())]
+    if seconds := result.get("confirm_s"):
+        lines.append(f"  unconfirmed    rolled back after {seconds:.0f} s unless all nodes confirm it")
+    elif result["changed"] and (reason := result.get("confirm_why")):
+        lines.append(f"  no rollback    {reason}")
+    return "\n".join(lines)
