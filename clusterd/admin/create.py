@@ -31,15 +31,15 @@ WRITABLE_TIMEOUT = 15.0
 """Seconds within which the only node of a new cluster must accept writes."""
 
 
-def read_own_config(place: NodePaths) -> ClusterConfig | None:
+def read_own_config(paths: NodePaths) -> ClusterConfig | None:
     """Return this host's configuration as its daemon reads it, or None if there is none.
 
     Raises Conflict if the configuration is invalid.
     """
     try:
-        if not place.config.exists():
+        if not paths.config.exists():
             return None
-        return read_config(place.config, place.state, None, rights=place.owner_rights())
+        return read_config(paths.config, paths.state, None, rights=paths.owner_rights())
     except ConfigError as error:
         text = f"this host's configuration is invalid: {error.lines[0]}"
         raise Conflict(text, "fix the file or move it away") from None
@@ -50,49 +50,49 @@ def host_name() -> str:
     return os.uname().nodename.partition(".")[0]
 
 
-def node_names(place: NodePaths) -> set[str]:
+def node_names(paths: NodePaths) -> set[str]:
     """Return the names under which this host's own files may be stored: the host's name and the node's name.
 
     Raises Conflict if the configuration is invalid.
     """
-    found = read_own_config(place)
+    found = read_own_config(paths)
     return {host_name()} if found is None else {host_name(), found.name_of(found.me)}
 
 
-def create_cluster(place: NodePaths, new: NewCluster, report: ReportStep) -> Started:
+def create_cluster(paths: NodePaths, new: NewCluster, report: ReportStep) -> Started:
     """Create the cluster, or complete an interrupted creation of the same cluster.
 
     report: called only for steps that were necessary.
     Raises Conflict if this host is already in another cluster. Also raises Denied, Failed and OSError.
     """
-    found, alone = find_same_cluster(place, new.cluster), standalone_config(place)
-    was_running = found is not None and service.running_pid(place) is not None
+    found, alone = find_same_cluster(paths, new.cluster), standalone_config(paths)
+    was_running = found is not None and service.running_pid(paths) is not None
     if found is None:
-        check_no_corosync_cluster(place)
-        place.make_directories()
+        check_no_corosync_cluster(paths)
+        paths.make_directories()
         if alone is not None:
-            service.stop(place)
-        elif kept := old_cluster.quarantine_store(place, f"before the cluster {new.cluster} was created"):
+            service.stop(paths)
+        elif kept := old_cluster.quarantine_store(paths, f"before the cluster {new.cluster} was created"):
             report(f"old files quarantined; to list them, run clusterctl fs discarded {kept}")
-        _keys(place)
-        with place.owner_rights():
-            public = authkey.public_half(authkey.read_identity(place.identity))
+        _create_keys(paths)
+        with paths.owner_rights():
+            public = authkey.public_half(authkey.read_identity(paths.identity))
         version = 1 if alone is None else alone.config_version + 1
         text = new_config.create_config(new, public, version)
-        place.write(place.config, text, 0o640)
-        report(f"wrote {place.config}, the cluster key and this node's private key")
-    started = service.start(place)
+        paths.write(paths.config, text, 0o640)
+        report(f"wrote {paths.config}, the cluster key and this node's private key")
+    started = service.start(paths)
     if not was_running:
-        log = "" if started.systemd else f", log: {place.state}/clusterd.log"
+        log = "" if started.systemd else f", log: {paths.state}/clusterd.log"
         report(f"started clusterd, pid {started.pid}{log}")
-    with Client(place.socket, name="clusterctl") as client:
+    with Client(paths.socket, name="clusterctl") as client:
         wait_until_writable(client, WRITABLE_TIMEOUT)
-        service.wait_for_companions(place)
+        service.wait_for_companions(paths)
         if not was_running:
             report("the cluster is quorate and writable")
         if alone is not None:
             report("the cluster now contains this host's files")
-            _report_leftovers(place, new.node, report)
+            _report_leftovers(paths, new.node, report)
         renewal.make_node_directories(client, new.node)
         for reason in certificate_renewal.renew_certificates(client, replace=alone is not None):
             report(f"created {reason}")
@@ -103,12 +103,12 @@ def create_cluster(place: NodePaths, new: NewCluster, report: ReportStep) -> Sta
     return started
 
 
-def check_no_corosync_cluster(place: NodePaths) -> None:
+def check_no_corosync_cluster(paths: NodePaths) -> None:
     """Raise Conflict if corosync serves a cluster or Pacemaker here. clusterd would take its ports or stop it.
 
     Debian's package starts corosync as a single node on loopback. That is not a cluster.
     """
-    if not place.is_default or not programs.is_running(programs.COROSYNC):
+    if not paths.is_default or not programs.is_running(programs.COROSYNC):
         return
     hint = "run `clusterctl import` to move its cluster, or stop it first: systemctl stop"
     if programs.is_running(programs.PACEMAKER):
@@ -117,9 +117,9 @@ def check_no_corosync_cluster(place: NodePaths) -> None:
         raise Conflict("this host is in a running cluster of corosync", f"{hint} corosync")
 
 
-def _report_leftovers(place: NodePaths, node: str, report: ReportStep) -> None:
+def _report_leftovers(paths: NodePaths, node: str, report: ReportStep) -> None:
     """Report guests of other nodes whose configurations this host has kept from a former cluster."""
-    if others := guests.find_guests(place, {node}).others:
+    if others := guests.find_guests(paths, {node}).others:
         text = f"these include guests from a former cluster: {join_first(others)}"
         report(f"{text}; to remove a node's files, run clusterctl fs rm -r nodes/NODE")
 
@@ -137,12 +137,12 @@ def set_password(client: Client, new: str) -> bool:
     return True
 
 
-def find_same_cluster(place: NodePaths, name: str) -> ClusterConfig | None:
+def find_same_cluster(paths: NodePaths, name: str) -> ClusterConfig | None:
     """Return the configuration if this host is in the cluster with this name, or None if it is not in a cluster.
 
     Raises Conflict if the host is in another cluster.
     """
-    found = cluster_config(place)
+    found = cluster_config(paths)
     if found is None or found.cluster_name == name:
         return found
     count = len(found.transport.nodes)
@@ -150,35 +150,34 @@ def find_same_cluster(place: NodePaths, name: str) -> ClusterConfig | None:
     raise Conflict(text, "run clusterctl leave first")
 
 
-def standalone_config(place: NodePaths) -> ClusterConfig | None:
+def standalone_config(paths: NodePaths) -> ClusterConfig | None:
     """Return this host's configuration if the host is standalone, otherwise None.
 
     A cluster created on a standalone host keeps the host's files and node id.
     """
-    found = read_own_config(place)
+    found = read_own_config(paths)
     return found if found is not None and found.standalone else None
 
 
-def cluster_config(place: NodePaths) -> ClusterConfig | None:
-    """Return this host's configuration if the host is in a cluster, otherwise None. Raises Conflict if the
-    configuration is invalid."""
-    found = read_own_config(place)
+def cluster_config(paths: NodePaths) -> ClusterConfig | None:
+    """Return this host's configuration if it is in a cluster, otherwise None. Raises Conflict if it is invalid."""
+    found = read_own_config(paths)
     return None if found is None or found.standalone else found
 
 
-def _keys(place: NodePaths) -> None:
+def _create_keys(paths: NodePaths) -> None:
     """Create the cluster key and this node's private key. Raises Failed if an existing key file is invalid.
 
     Existing files are kept, because an administrator may have put them there.
     """
     made = (
-        (place.authkey, authkey.read_authkey, authkey.NEW_KEY),
-        (place.identity, authkey.read_identity, authkey.IDENTITY),
+        (paths.authkey, authkey.read_authkey, authkey.NEW_KEY),
+        (paths.identity, authkey.read_identity, authkey.IDENTITY),
     )
-    with place.owner_rights():
+    with paths.owner_rights():
         for path, read, size in made:
             if not path.exists():
-                place.write(path, os.urandom(size))
+                paths.write(path, os.urandom(size))
             try:
                 read(path)
             except authkey.KeyFileError as error:

@@ -27,15 +27,15 @@ class Guests(NamedTuple):
     others: tuple[str, ...]
 
 
-def find_guests(place: NodePaths, names: Collection[str]) -> Guests:
+def find_guests(paths: NodePaths, names: Collection[str]) -> Guests:
     """Return the guests in this host's tree, whether or not its daemon is running. Raises OSError and ClientError.
 
     names: this host's names.
     """
-    if service.running_pid(place) is None:
-        found = old_cluster.find_guests(place)
+    if service.running_pid(paths) is None:
+        found = old_cluster.find_guests(paths)
     else:
-        with Client(place.socket, name="clusterctl") as client:
+        with Client(paths.socket, name="clusterctl") as client:
             listed = json.loads(client.special(".vmlist")["text"]).get("ids", {})
         found = {int(number): str(guest["node"]) for number, guest in listed.items()}
     return Guests(
@@ -47,9 +47,9 @@ def find_guests(place: NodePaths, names: Collection[str]) -> Guests:
 _PMXCFS_TIMEOUT = 10.0  # seconds
 
 
-def check_no_pmxcfs_guests(place: NodePaths) -> None:
+def check_no_pmxcfs_guests(paths: NodePaths) -> None:
     """Raise Conflict if pmxcfs has guests on this host, because clusterd's files would replace their configurations."""
-    if not place.is_default or not programs.is_running(programs.PMXCFS):
+    if not paths.is_default or not programs.is_running(programs.PMXCFS):
         return
     data = call_within(_PMXCFS_TIMEOUT, lambda: read_if_present(service.MOUNT / ".vmlist"), "pmxcfs did not respond")
     listed = json.loads(data or b"{}").get("ids", {})

@@ -97,10 +97,10 @@ class JoinAttempt:
     """One attempt to join. Every method may raise a ClientError or OSError."""
 
     def __init__(
-        self, place: NodePaths, swap: FileSwap, remote: HttpsClient, request: JoinRequest, report: ReportStep
+        self, paths: NodePaths, swap: FileSwap, remote: HttpsClient, request: JoinRequest, report: ReportStep
     ) -> None:
         """swap: this host's files, which this process must have locked."""
-        self._place = place
+        self._paths = paths
         self._remote = remote
         self._request = request
         self._report = report
@@ -142,7 +142,7 @@ class JoinAttempt:
             reply = self._remote.post("/join/check", self._request_body(own, guests))
         problems = [one["message"] for one in reply["problems"] if not (one["forced"] and self._request.force)]
         overridden = [one["message"] for one in reply["problems"] if one["forced"] and self._request.force]
-        if (objection := old_cluster.check_movable(self._place)) is not None:
+        if (objection := old_cluster.check_movable(self._paths)) is not None:
             problems.append(objection)
         ports = {int(link): port for link, port in reply["links"].items()}
         return JoinPlan(
@@ -179,7 +179,7 @@ class JoinAttempt:
         If the cluster has already given this host its vote, the host stays a member instead. Raises Failed if the
         rollback fails.
         """
-        was_running = service.responding_pid(self._place) is not None
+        was_running = service.responding_pid(self._paths) is not None
         done = guard.clean_up_if_killed(lambda: self._roll_back(was_running, stopped=was_running))
         try:
             started = self._join(plan, guests, was_running)
@@ -192,7 +192,7 @@ class JoinAttempt:
             self._report("the cluster has already given this host its vote, so it stays a member")
             if not isinstance(error, Exception):  # Ctrl-C
                 raise
-            started = service.start(self._place)
+            started = service.start(self._paths)
             self._complete()
             return started
         if kept := self._swap.keep_new_files(unfinished_join.quarantine_reason(plan.cluster)):
@@ -211,10 +211,10 @@ class JoinAttempt:
         self._report(f"admitted to cluster {plan.cluster} as node {joined['nodeid']}")
         if was_running:
             self._stopped = True
-            service.stop(self._place)
+            service.stop(self._paths)
         self._swap.move_old_files()
         self._write(joined, identity)
-        started = service.start(self._place)
+        started = service.start(self._paths)
         self._become_member()
         return started
 
@@ -265,15 +265,15 @@ class JoinAttempt:
         return found
 
     def _write(self, joined: Mapping[str, Any], identity: bytes) -> None:
-        place = self._place
-        place.write(place.identity, identity)
-        place.write(place.authkey, base64.b64decode(joined["authkey"]))
-        place.write(place.config, joined["config"].encode(), 0o640)
+        paths = self._paths
+        paths.write(paths.identity, identity)
+        paths.write(paths.authkey, base64.b64decode(joined["authkey"]))
+        paths.write(paths.config, joined["config"].encode(), 0o640)
         self._report("wrote corosync.conf, the cluster key and this node's private key")
 
     def _become_member(self) -> None:
         deadline = Deadline(JOIN_DEADLINE)
-        with Client(self._place.socket, name="clusterctl") as client:
+        with Client(self._paths.socket, name="clusterctl") as client:
             self._wait(client, deadline, lambda status: status["quorum"]["quorate"], "had not joined a quorate cluster")
             self._report("connected to the other nodes")
             self._wait(
@@ -302,7 +302,7 @@ class JoinAttempt:
         """
         request = self._request
         try:
-            with Client(self._place.socket, name="clusterctl") as client:
+            with Client(self._paths.socket, name="clusterctl") as client:
                 with contextlib.suppress(NotFound):
                     client.remove(f"{JOINING_FOLDER}/{request.name}")
                     if tokens.is_token(request.secret):
@@ -323,7 +323,7 @@ class JoinAttempt:
             try:
                 status = client.status()
             except ClientError as error:
-                log = f"{self._place.state}/clusterd.log"
+                log = f"{self._paths.state}/clusterd.log"
                 raise Failed(
                     f"the new daemon exited before it became a member: {error.message}", f"see {log}"
                 ) from None
@@ -343,14 +343,14 @@ class JoinAttempt:
         stopped:     True if that daemon has been stopped, or may have been.
         Raises Failed if it is still unknown whether this host has its vote.
         """
-        if not self._swap.pending and create.cluster_config(self._place) is not None:
+        if not self._swap.pending and create.cluster_config(self._paths) is not None:
             return True  # interrupted right after the join was complete
         if not self._swap.vote_requested:
             self._restore(was_running, stopped)
             self._cancel_admission()
             return False
         stays = self._cancel_admission()
-        if stays is None and not unfinished_join.has_vote(create.read_own_config(self._place)):
+        if stays is None and not unfinished_join.has_vote(create.read_own_config(self._paths)):
             text = "the connection was lost at the last step, so it is unknown whether this host is a member"
             raise Failed(text, "clusterd will resolve this once it reaches the other nodes; run clusterctl status")
         if stays is False:
@@ -361,9 +361,9 @@ class JoinAttempt:
 
     def _restore(self, was_running: bool, stopped: bool) -> None:
         if self._swap.pending or stopped:
-            service.stop(self._place)
+            service.stop(self._paths)
             if self._swap.restore() and was_running:
-                service.start(self._place)
+                service.start(self._paths)
 
     def _cancel_admission(self) -> bool | None:
         """Ask the cluster to remove this host. Return True if the host stays a member, or None if this is unknown."""

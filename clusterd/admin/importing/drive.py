@@ -16,9 +16,10 @@ from clusterd.admin import create
 from clusterd.admin.importing import channel, host_checks, old_config, progress, to_clusterd, to_corosync
 from clusterd.admin.importing.channel import Channel
 from clusterd.admin.importing.findings import Findings
-from clusterd.admin.importing.host_steps import HostChangeover, Reporter
+from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.key_agreement import KeyAgreement
 from clusterd.admin.importing.lockstep import NO_KEY, RUN, Lockstep, Stack
+from clusterd.admin.report import Report
 from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
@@ -64,7 +65,7 @@ def prepare(
     target: Stack,
     without: Collection[str],
     findings: Findings,
-    reporter: Reporter,
+    reporter: Report,
     can_ask: bool = False,
 ) -> tuple[HostChangeover, Channel] | None:
     """Try everything that the changeover needs on this host, without changing anything.

@@ -9,7 +9,6 @@ import time
 from abc import abstractmethod
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Protocol
 
 from clusterd import __version__
 from clusterd.admin import create
@@ -21,6 +20,7 @@ from clusterd.admin.importing.lockstep import Lockstep
 from clusterd.admin.importing.programs import CLUSTER_MANAGER, COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS, QDEVICE
 from clusterd.admin.importing.progress import Progress
 from clusterd.admin.processes import service
+from clusterd.admin.report import Report
 from clusterd.client import Conflict, Failed
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.version import with_version
@@ -31,14 +31,6 @@ from transport.ids import LinkId, NodeId
 from transport.io import spare_files
 
 _MANAGERS = {one.unit: one for one in (PACEMAKER, LOCAL_MANAGER, CLUSTER_MANAGER)}
-
-
-class Reporter(Protocol):
-    """Shows completed steps and warnings to the user."""
-
-    def __call__(self, sentence: str) -> None: ...
-
-    def warn(self, sentence: str | None) -> None: ...
 
 
 class HostChangeover(Changeover):
@@ -57,7 +49,7 @@ class HostChangeover(Changeover):
         config: ClusterConfig,
         own: Mapping[LinkId, str],
         without: Collection[NodeId],
-        report: Reporter,
+        report: Report,
     ) -> None:
         super().__init__(lockstep)
         self.place = place

@@ -13,31 +13,31 @@ _LOCK_TIMEOUT = 30.0
 """Seconds to wait for another command or its guardian to release the lock."""
 
 
-def lock_host_files(place: NodePaths) -> FileSwap:
+def lock_host_files(paths: NodePaths) -> FileSwap:
     """Lock this host's files for this process, and complete or roll back an interrupted join.
 
     Raises Denied, Failed and OSError.
     """
-    place.make_directories()
-    swap = FileSwap(place)
+    paths.make_directories()
+    swap = FileSwap(paths)
     if not swap.lock(_LOCK_TIMEOUT):
         raise Failed("another clusterctl command is changing this host", "run the command again when it has finished")
     if swap.pending:
-        _resolve(place, swap)
+        _resolve(paths, swap)
     return swap
 
 
-def _resolve(place: NodePaths, swap: FileSwap) -> None:
-    config = create.read_own_config(place) if swap.complete else None
+def _resolve(paths: NodePaths, swap: FileSwap) -> None:
+    config = create.read_own_config(paths) if swap.complete else None
     if config is not None and has_vote(config):
         swap.keep_new_files(quarantine_reason(config.cluster_name))
         return
-    if swap.vote_requested and service.running_pid(place) is not None:
-        with Client(place.socket, name="clusterctl") as client:
+    if swap.vote_requested and service.running_pid(paths) is not None:
+        with Client(paths.socket, name="clusterctl") as client:
             status = client.status()
         if not status["quorum"]["quorate"] and not status["cluster"].get("removed"):
             text = "an earlier join was interrupted at the last step, and the other nodes cannot be reached yet"
             raise Failed(text, "clusterd will complete the join once it reaches the other nodes; run clusterctl status")
-    service.stop(place)
+    service.stop(paths)
     if swap.restore():
-        service.start(place)
+        service.start(paths)

@@ -91,8 +91,9 @@ def edit(ui: Terminal, dry_run: bool) -> None:
     """
     from clusterd.admin.reconfigure import replace_text
     from clusterd.cli import steps
-    from clusterd.cli.files.editor import PrivateCopy
+    from clusterd.cli.files.editor import PrivateCopy, interrupt_on_signals
 
+    interrupt_on_signals()
     with ui.client() as client:
         client.connect().check_change({})
         seen = client.config_text()

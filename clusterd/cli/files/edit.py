@@ -5,14 +5,13 @@ The user's text is never lost: a private copy is kept until the text has been wr
 
 from __future__ import annotations
 
-import signal
 import sys
 from shlex import quote
 from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.cli import options
 from clusterd.cli.declare import command
-from clusterd.cli.files.editor import PrivateCopy
+from clusterd.cli.files.editor import PrivateCopy, interrupt_on_signals
 from clusterd.cli.files.files import path_argument, written_line
 from clusterd.cli.output import print_error, printable
 from clusterd.cli.steps import is_interactive
@@ -44,9 +43,7 @@ def edit(ui: Terminal, path: str, timeout: float) -> None:
     what to do; without a terminal, the command exits with 6. If your text cannot be
     written, a private copy is kept and the error message shows its path.
     """
-    for number in (signal.SIGTERM, signal.SIGHUP):  # also remove or report the private copy after these signals
-        if signal.getsignal(number) is signal.SIG_DFL:
-            signal.signal(number, signal.default_int_handler)
+    interrupt_on_signals()
     with ui.client() as client:
         _check_writable(client)
         seen = _read(client, path)

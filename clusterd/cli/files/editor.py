@@ -123,6 +123,13 @@ class PrivateCopy:
         return os.listdir(self._directory) != [os.path.basename(self.path)] or self.read() != self._written
 
 
+def interrupt_on_signals() -> None:
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that a private copy is still removed or reported."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, signal.default_int_handler)
+
+
 def _editor() -> list[str]:
     """Return the editor's command line. Raises Failed if there is none."""
     for name in ("VISUAL", "EDITOR"):
