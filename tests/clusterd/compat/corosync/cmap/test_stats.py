@@ -48,7 +48,7 @@ class FakeLoop:
     def call_later(self, delay: float, callback: Callable[[], None]) -> object:
         assert delay == INTERVAL and self.timer is None
         self.timer = callback
-        return object()
+        return SimpleNamespace(cancel=lambda: setattr(self, "timer", None))
 
     def pass_interval(self) -> None:
         """Run the timer."""
