@@ -24,7 +24,7 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import LEVELS, configure_logging, threshold
 from clusterd.host.memory import release_startup_memory
-from clusterd.host.service_command import HELP_OPTIONS, LEVEL_HELP, run_command, version_option
+from clusterd.host.service_command import HELP_OPTIONS, LEVEL_HELP, invoke, version_option
 from clusterd.state.config_files import DaemonOptions, key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
 
@@ -225,7 +225,7 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
         watch.stop()
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

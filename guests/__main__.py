@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from clusterd.host.log import configure_logging
-from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from guests.qemu.paths import HostPaths
 
 
@@ -50,7 +50,7 @@ def command(role: str, name: str, socket_path: str, lab: Path | None, log_level:
     os._exit(run_service(socket_path, paths, log))  # a thread may be waiting for a storage that hangs
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

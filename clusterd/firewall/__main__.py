@@ -25,7 +25,7 @@ from clusterd.firewall.plan import find_packets
 from clusterd.health.problems import FIREWALL_KEY
 from clusterd.host import interfaces
 from clusterd.host.log import configure_logging
-from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from clusterd.host.systemd import Notifier
 from transport.core import Log
 
@@ -179,7 +179,7 @@ def command(socket_path: str, log_level: str) -> int:
         return asyncio.run(serve(socket_path, kernel, log))
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

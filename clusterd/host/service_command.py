@@ -30,7 +30,7 @@ def version_option(version: str = __version__) -> Callable[[Callable[..., Any]],
     return click.version_option(version, message="%(prog)s %(version)s", help="print the version and exit")
 
 
-def run_command(command: click.Command, argv: Sequence[str] | None = None) -> int:
+def invoke(command: click.Command, argv: Sequence[str] | None = None) -> int:
     """Run a command and return the exit code that its function returns, or 2 for an invalid command line.
 
     click's own `main` would hide EOFError and BrokenPipeError, which a service must log like any unexpected error.

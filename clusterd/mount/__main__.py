@@ -22,7 +22,7 @@ import uvloop
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
-from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting, ssh_withdrawal
 from clusterd.mount.callers import Callers
@@ -209,7 +209,7 @@ def command(directory: Path, socket_path: str, group: str | None, log_level: str
     return mount.status
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -14,7 +14,7 @@ import click
 
 from clusterd.host.local_arbiter import SOCKET
 from clusterd.host.log import configure_logging
-from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, version_option
 from clusterd.qnetd.commands import COMMANDS
 from quorum.device.types import DEFAULT_PORT
 
@@ -50,7 +50,7 @@ def command(context: click.Context, address: str, port: int, state: str, socket:
     return serve(address, port, Path(state), socket, log)
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

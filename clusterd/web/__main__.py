@@ -25,7 +25,7 @@ from clusterd.config.defaults import WEB_PORT
 from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
 from clusterd.host.memory import release_startup_memory
-from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
 from clusterd.paths import CONFIGURATION, certificate_path, own_certificate_path
@@ -247,7 +247,7 @@ class Server(uvicorn.Server):
         yield
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

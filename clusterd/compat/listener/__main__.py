@@ -34,7 +34,7 @@ from clusterd.compat.listener.shared_files import SharedFiles
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.compat_services import SERVICES
 from clusterd.host.log import configure_logging
-from clusterd.host.service_command import HELP_OPTIONS, level_option, run_command, socket_option, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from clusterd.host.socket_names import NameTaken
 from clusterd.host.systemd import Notifier
 from transport.core import Log
@@ -120,7 +120,7 @@ def command(program: str, socket_path: str, log_level: str) -> int:
     return status
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())

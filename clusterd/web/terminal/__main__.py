@@ -17,7 +17,7 @@ import click
 
 from clusterd.client import Client, ClientError, Denied, NoDaemon
 from clusterd.host.log import configure_logging
-from clusterd.host.service_command import HELP_OPTIONS, run_command, socket_option, version_option
+from clusterd.host.service_command import HELP_OPTIONS, invoke, socket_option, version_option
 from clusterd.host.waiting import Deadline
 from clusterd.web.terminal.messages import MAX_LINE, InvalidMessage, Opening
 from clusterd.web.terminal.session import Session
@@ -102,7 +102,7 @@ def record_end(path: str, address: str, user: str, seconds: float) -> None:
         deadline.sleep(1.0)
 
 
-main = partial(run_command, command)
+main = partial(invoke, command)
 
 if __name__ == "__main__":
     sys.exit(main())
