@@ -167,7 +167,7 @@ def command(socket_path: str, log_level: str) -> int:
     """Open the cluster's UDP ports in this host's firewall for the addresses of the other nodes. Supports nftables,
     iptables-nft, ufw and firewalld. The process runs in the foreground; on SIGTERM, it closes the ports and exits.
 
-    To keep all nodes from changing their firewalls, run: clusterctl set system.firewall no
+    To keep all nodes from changing their firewalls, run: clusterctl config set system.firewall no
     """
     log = configure_logging(log_level)
     try:

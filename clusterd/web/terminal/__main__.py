@@ -35,7 +35,7 @@ _RECORD_WITHIN = 60.0
 def command(socket_path: str) -> int:
     """Run `login` for a terminal in the web interface. Standard input is the web service's connection.
 
-    To allow terminals, run: clusterctl set web.terminal on
+    To allow terminals, run: clusterctl config set web.terminal on
     """
     log = configure_logging()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
