@@ -114,12 +114,6 @@ def command(**given: Any) -> int:
     return serve(wiring, LoadedFiles(config, *secrets), log)
 
 
-def parse_options(words: list[str]) -> DaemonOptions:
-    """Return the options of a daemon that was started with these words. Unknown words are ignored."""
-    context = command.make_context("clusterd", words, ignore_unknown_options=True, allow_extra_args=True)
-    return DaemonOptions(**context.params)
-
-
 def restore_interrupted_join(options: DaemonOptions, log: Log) -> bool:
     """Restore the previous files if a join was interrupted while it was writing new ones.
 

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
 _NUMBERS = ("none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve")
 _TIME_UNITS = (("d", 86400), ("h", 3600), ("min", 60), ("s", 1))
+_CONTROLS = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))} | {9: "\\t", 10: "\\n", 13: "\\r"}
 
 
 def number_word(count: int) -> str:
@@ -106,3 +107,8 @@ def describe_presence(node: Node) -> str:
         return "online"
     why = node.get("gives_way")
     return "offline" if why is None else f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"
+
+
+def printable(text: str) -> str:
+    """Escape control characters, which a terminal would interpret."""
+    return text.translate(_CONTROLS)

@@ -50,7 +50,7 @@ def commands(text: str) -> list[str]:
     code += re.findall(r"`([^`\n]+)`", re.sub(r"^```.*?^```", "", text, flags=re.M | re.S))
     found = []
     for line in code:
-        plain = re.split(r"\s{2,}|\s#|\s&&\s|[|>;]|\$\(", line.strip())
+        plain = re.split(r"\s{2,}|\s#|\s&&\s|[|>;]|\$\(|\)\"", line.strip())
         found += [match[1] for part in plain if (match := re.match(r"(?:\S*/)?clusterctl\s+(\S.*)", part.strip()))]
     return found
 

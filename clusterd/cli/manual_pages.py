@@ -13,10 +13,14 @@ from functools import partial
 import click
 
 from clusterd import __version__
-from clusterd.cli.command import Argument, Command, Option
-from clusterd.cli.context import CommandContext
+from clusterd.cli import declare
+from clusterd.cli.declare import GLOBAL_OPTIONS, HELP, VERSION, Group
+from clusterd.cli.help import parameters, usage
 from clusterd.cli.pvecm import syntax
 from clusterd.cli.roff import Page
+from clusterd.cli.root import ROOT
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import LOCAL_FILE
 from clusterd.client.errors import Failed
 from clusterd.config.defaults import CONFIG_FILE, STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -24,7 +28,7 @@ from clusterd.host import extensions
 
 SECTION = 8
 _ALSO = ("clusterctl", "clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall", "clusterd-qnetd", "pvecm")
-_STATUS = (
+EXIT_STATUSES = (
     ("0", "success"),
     ("1", "any other failure; see the error message"),
     ("2", "invalid command line or configuration"),
@@ -46,12 +50,13 @@ _FILES = (
 )
 
 
-def write_all(context: CommandContext) -> int:
-    """Write all manual pages to the given directory and print their paths."""
-    written = write_pages(context["DIR"], PAGES)
-    read = f"To read a page, run: man -M {context['DIR']} clusterctl"
-    context.print_answer({"files": written}, lambda: "\n".join([*written, read]))
-    return 0
+@declare.command
+@declare.argument("directory", "a directory that man searches, e.g. /usr/local/share/man", LOCAL_FILE, metavar="DIR")
+def write_all(ui: Terminal, directory: str) -> None:
+    """Write the manual pages, one for each installed command."""
+    written = write_pages(directory, PAGES)
+    read = f"To read a page, run: man -M {directory} clusterctl"
+    ui.print_answer({"files": written}, lambda: "\n".join([*written, read]))
 
 
 def write_pages(directory: str, names: Iterable[str]) -> list[str]:
@@ -77,8 +82,6 @@ def write_pages(directory: str, names: Iterable[str]) -> list[str]:
 
 
 def clusterctl() -> Page:
-    from clusterd.cli.grammar import COMMANDS, GLOBAL_OPTIONS, GROUPS
-
     page = Page("clusterctl", SECTION, __version__, "inspect and change a cluster and its files")
     page.heading("SYNOPSIS")
     page.synopsis("clusterctl [--socket PATH | [--lab NAME] --node N] COMMAND [ARGUMENTS] [--json]")
@@ -86,19 +89,17 @@ def clusterctl() -> Page:
     page.paragraph("Controls this host's clusterd, or a node of a lab, through its local socket.")
     page.paragraph("Options may appear anywhere before an optional --. To print the help for a command, add --help.")
     page.heading("OPTIONS")
-    for option in GLOBAL_OPTIONS:
-        page.entry(option.spelled, option.help)
+    for spelled, text in parameters((*GLOBAL_OPTIONS, HELP, VERSION)):
+        page.entry(spelled, text)
     page.heading("COMMANDS")
-    single = [command for command in COMMANDS if " " not in command.words]
-    for command in single:
-        _command(page, command)
-    for group, title in GROUPS.items():
-        page.subheading(title)
-        for command in COMMANDS:
-            if command.words.startswith(f"{group} "):
-                _command(page, command)
+    for child in sorted(ROOT.children(), key=lambda one: isinstance(one, Group)):
+        if isinstance(child, Group):
+            page.subheading(child.paragraphs[0].removesuffix("."))
+        for one in child.walk() if isinstance(child, Group) else [child]:
+            page.entry(usage(one), *one.paragraphs)
+            page.nested_entries(parameters(one.params))
     page.heading("EXIT STATUS")
-    for code, meaning in _STATUS:
+    for code, meaning in EXIT_STATUSES:
         page.entry(code, meaning)
     page.heading("ENVIRONMENT")
     for name, meaning in (
@@ -213,10 +214,10 @@ def pvecm() -> Page:
 
 def add_proxmox_commands(page: Page, commands: Iterable[syntax.Command]) -> None:
     page.heading("COMMANDS")
-    for command in commands:
-        page.entry(command.usage, command.help)
-        page.nested_entries((f"<{one.name}> {one.shown}", one.help) for one in command.arguments)
-        page.nested_entries((f"--{one.name} {one.shown}".rstrip(), one.help) for one in command.options)
+    for row in commands:
+        page.entry(row.usage, row.help)
+        page.nested_entries((f"<{one.name}> {one.shown}", one.help) for one in row.arguments)
+        page.nested_entries((f"--{one.name} {one.shown}".rstrip(), one.help) for one in row.options)
 
 
 def _added_page(reference: str) -> Page:
@@ -237,12 +238,6 @@ PAGES: dict[str, Callable[[], Page]] = {
 }
 
 # -- parts of pages ----------------------------------------------------------------------------------------------------
-
-
-def _command(page: Page, command: Command) -> None:
-    page.entry(command.usage, f"{command.summary[0].upper()}{command.summary[1:]}.", command.notes)
-    parameters: Iterable[Argument | Option] = (*command.arguments, *command.options)
-    page.nested_entries((one.name if isinstance(one, Argument) else one.spelled, one.help) for one in parameters)
 
 
 def _add_service(page: Page, command: click.Command) -> None:

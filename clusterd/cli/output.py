@@ -6,7 +6,8 @@ import os
 import sys
 from collections.abc import Callable
 
-_CONTROLS = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))} | {9: "\\t", 10: "\\n", 13: "\\r"}
+from clusterd.text import printable as printable
+
 _lost: list[str] = []  # why output was lost, until `final_status` reports it
 
 
@@ -92,11 +93,6 @@ def write_stderr(text: str) -> None:
         sys.stderr.flush()
     except OSError:  # stderr is closed or full; the exit status still reports the error
         pass
-
-
-def printable(text: str) -> str:
-    """Escape control characters, which a terminal would interpret."""
-    return text.translate(_CONTROLS)
 
 
 def for_terminal(text: str) -> str:

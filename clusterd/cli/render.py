@@ -18,7 +18,7 @@ from clusterd.text import describe_presence, format_age, format_ids, format_mome
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, SetAside
-    from clusterd.control.responses.status import ClusterInfo, LeaseRow, Link, Links, Node, Problem, Status, StoreInfo
+    from clusterd.control.responses.status import LeaseRow, Link, Links, Node, Problem, Status, StoreInfo
 
 _PIPE_WIDTH = 500  # columns in a pipe unless COLUMNS is set, so that lines are not wrapped
 GOOD, BAD, DIM = "green", "bold red", "dim"
@@ -39,14 +39,24 @@ def to_text(renderable: RenderableType) -> str:
     return "\n".join(line.rstrip() for line in page.getvalue().splitlines())
 
 
+def brief_status(answer: Status) -> RenderableType:
+    """Return the verdict, the problems and the table of nodes, then those rows of `status` that are unusual."""
+    unusual = [
+        *_mode(answer),
+        *_unconfirmed(answer),
+        *_hint(answer),
+        *_store_problems(answer["store"]),
+        *_removed_voters(answer),
+    ]
+    notes: list[RenderableType] = ["", facts(*unusual)] if unusual else []
+    return Group(*_summary(answer), nodes(answer["nodes"]), *notes)
+
+
 def status(answer: Status) -> RenderableType:
     """Return the rows of `pvecm status` in the same order, followed by rows about the file store."""
     quorum, ring, cluster, store = answer["quorum"], answer["ring"], answer["cluster"], answer["store"]
     votes = quorum["votes"]
     activity = "" if quorum["quorate"] else "Activity blocked"
-    mode = _mode(cluster)
-    if "Forced" in quorum["flags"]:
-        mode = [("Mode", Text("local mode: this node does not use the network or other nodes", BAD))]
     return Group(
         *_summary(answer),
         Text("Cluster information", "bold"),
@@ -57,7 +67,7 @@ def status(answer: Status) -> RenderableType:
             ("Transport", cluster["transport"]),
             ("Secure auth", "on" if cluster["secure_auth"] else "off"),
             *_token(answer),
-            *mode,
+            *_mode(answer),
         ),
         _section("Quorum information"),
         facts(
@@ -117,8 +127,11 @@ def problems(rows: list[Problem]) -> Table:
     return grid
 
 
-def _mode(cluster: ClusterInfo) -> list[tuple[str, object]]:
-    """Return the rows that describe a standalone or removed node, or no rows for any other node."""
+def _mode(answer: Status) -> list[tuple[str, object]]:
+    """Return the rows that describe a node that is in local mode, standalone or removed, or else no rows."""
+    cluster = answer["cluster"]
+    if "Forced" in answer["quorum"]["flags"]:
+        return [("Mode", Text("local mode: this node does not use the network or other nodes", BAD))]
     if cluster.get("standalone"):
         return [("Mode", "standalone: this host is not in a cluster")]
     removed = cluster.get("removed")

@@ -29,8 +29,8 @@ from clusterd.host import extensions
 
 COMMANDS: dict[str, str | Group] = {
     "status": ".status.status:status",
-    "doctor": ".doctor.run:run",
-    "log": ".shared.log_and_values:log",
+    "doctor": ".doctor:doctor",
+    "log": ".shared.log:log",
     "events": ".status.status:events",
     "quorum": ".status.status:quorum",
     "wait-quorum": ".status.status:wait_quorum",

@@ -11,26 +11,16 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from clusterd.cli.output import printable, styled, write
-from clusterd.client import NoDaemon, UsageError
+from clusterd.client import ClientError, NoDaemon, UsageError
 from clusterd.config.defaults import STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.host.presence import is_missing as is_missing
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from clusterd.admin.stopped_node import StoppedNode
     from clusterd.client import Client
-
-
-def is_missing(path: str) -> bool:
-    """Return True if the file does not exist, and False if it exists or this user lacks permission to check."""
-    try:
-        os.stat(path)
-    except FileNotFoundError:
-        return True
-    except OSError:
-        pass
-    return False
 
 
 class Terminal:
@@ -95,6 +85,12 @@ class Terminal:
         except ModuleNotFoundError:  # this host has only the arbiter
             return None
         return StoppedNode(self.lab_name, self.node)
+
+    def hint_for(self, error: ClientError) -> str:
+        """Return the next step after an error, for the state that the node is in."""
+        from clusterd.cli import hints
+
+        return hints.hint_for(self, error)
 
     def client(self) -> Client:
         """Return a client for the daemon.

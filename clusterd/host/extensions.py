@@ -33,7 +33,7 @@ class ProblemSource(NamedTuple):
     find:  takes the status, the nodes' values, and the texts of `.vmlist` and of those files that exist, by path.
     Neither is called unless some node has the value.
 
-    checks: the reference of more rows for CHECKS in cli/doctor/run.py. `status` does not import them.
+    checks: the reference of more rows for CHECKS in admin/doctor/run.py. `status` does not import them.
     """
 
     key: str

@@ -7,8 +7,8 @@ import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 
-from clusterd.cli.doctor.finding import Finding, problem, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.finding import Finding, problem, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox

@@ -112,7 +112,7 @@ def start_sbd(one: Machine, two: Machine) -> None:
     run_on_both(one, two, "modprobe softdog && systemctl enable sbd && systemctl start corosync")
     for machine in (one, two):
         wait_for(machine, "journalctl -u sbd | grep 'Servant cluster is healthy'")
-    wait_for(one, "clusterctl status | grep 'sbd can fence'")
+    wait_for(one, "clusterctl status --verbose | grep 'sbd can fence'")
 
 
 def reset_by_sbd(one: Machine, two: Machine) -> None:

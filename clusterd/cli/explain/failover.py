@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterd.admin.active_config import load_active_config
-from clusterd.cli.context import CommandContext
+from clusterd.cli.declare import command
 from clusterd.cli.output import printable
+from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import Failed
 from clusterd.config.timing import FORMING, detection_time, harmless_pause, link_down_time
 from clusterd.text import join_names
@@ -37,16 +38,20 @@ class Timeout(NamedTuple):
     meaning: str
 
 
-def run(context: CommandContext) -> int:
-    with context.client() as client:
+@command
+def run(ui: Terminal) -> None:
+    """Show how fast a failed node or link is detected.
+
+    Lists the active timeouts and the corosync.conf keys that set them.
+    """
+    with ui.client() as client:
         status = client.status()
         if "Forced" in status["quorum"]["flags"]:
             raise Failed("this node is in local mode: no other node can take over")
         config = load_active_config(client, status["node"]["id"])
         links = client.links()["links"]
     report = FailoverReport(config, links)
-    context.print_answer(report.answer(), report.text)
-    return 0
+    ui.print_answer(report.answer(), report.text)
 
 
 class FailoverReport:

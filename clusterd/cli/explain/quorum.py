@@ -7,8 +7,9 @@ from itertools import combinations, combinations_with_replacement
 from typing import TYPE_CHECKING, Any
 
 from clusterd.admin.active_config import load_active_config
-from clusterd.cli.context import CommandContext
+from clusterd.cli.declare import command
 from clusterd.cli.output import printable
+from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import Failed
 from clusterd.health.device_summary import missing_vote
 from clusterd.health.may_fail import describe_obstacle, describe_tolerance
@@ -31,17 +32,21 @@ _LOST = "permanently lost, run: clusterctl recover"
 _REMOVED = "To use this host again, run `clusterctl leave`, then `clusterctl add`"
 
 
-def run(context: CommandContext) -> int:
-    """Print the report. Return 0 even without quorum."""
-    with context.client() as client:
+@command
+def run(ui: Terminal) -> None:
+    """Show whether quorum survives the loss of one or two nodes.
+
+    The prediction is based on the current votes, active options and online nodes. Exits 0 even without quorum; in
+    scripts, use `clusterctl quorum`.
+    """
+    with ui.client() as client:
         status = client.status()
         if not status["quorum"]["members"]:
             raise Failed(f"{status['node']['name']} has not joined a ring yet", "try again in a few seconds")
         local = "Forced" in status["quorum"]["flags"]
         options = QuorumOptions(forced=True) if local else load_active_config(client, status["node"]["id"]).quorum
     report = QuorumReport(status, options)
-    context.print_answer(report.answer(), report.text)
-    return 0
+    ui.print_answer(report.answer(), report.text)
 
 
 class QuorumReport:

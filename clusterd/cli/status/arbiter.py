@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import shutil
 
-from clusterd.cli.context import CommandContext
+from clusterd.cli.declare import command
+from clusterd.cli.terminal import Terminal
 from clusterd.health.arbiter_text import render
 from clusterd.host.local_arbiter import SOCKET, NoArbiter, ask
 
 
-def status(context: CommandContext) -> int:
+@command
+def status(ui: Terminal) -> None:
+    """Show the clusters that use the arbiter on this host.
+
+    For each cluster: the nodes that have the arbiter's vote, since when, and what the arbiter is waiting for. The
+    arbiter is the service clusterd-qnetd. Exit 3 if it does not run on this host.
+    """
     try:
-        answer = ask(context.options["socket"] or SOCKET, "status")
+        answer = ask(ui.socket_path or SOCKET, "status")
     except NoArbiter as error:
         if shutil.which("clusterd-qnetd") is None:
             hint = "run this on the arbiter's host, or `clusterctl qdevice status` on a node"
             raise NoArbiter("there is no arbiter on this host", hint) from error
         raise
-    context.print_answer(answer, lambda: render(answer))
-    return 0
+    ui.print_answer(answer, lambda: render(answer))

@@ -25,7 +25,8 @@ _POLL_INTERVAL = 0.05  # seconds, for wait-quorum
 
 
 @command
-def status(ui: Terminal) -> int:
+@click.option("-v", "--verbose", is_flag=True, help="also show the configuration, the votes and the store")
+def status(ui: Terminal, verbose: bool) -> int:
     """Show the cluster's state and all its problems.
 
     The first line says whether the cluster is quorate, and which nodes may still fail. Problems follow, worst first.
@@ -42,7 +43,7 @@ def status(ui: Terminal) -> int:
             one["fix"] = one["fix"] and adapt_commands(ui, one["fix"])
         if "verdict" in answer:
             answer["verdict"] = adapt_commands(ui, answer["verdict"])
-        return render.status(answer)
+        return render.status(answer) if verbose or "verdict" not in answer else render.brief_status(answer)
 
     ui.print_answer(answer, human)
     return 0

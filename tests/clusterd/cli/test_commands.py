@@ -95,11 +95,11 @@ def test_ls_is_sorted_and_optionally_recursive(ctl: Ctl):
 
 
 def test_log_format(ctl: Ctl):
-    """The newest entries come first, with their source and severity. Control characters are escaped."""
+    """The newest entry comes last, as in `events`. Each shows its source and severity."""
     assert ctl("log").out == "no entries\n"
     ctl("log", "--write", "disk is\x1b[2J full", "--tag", "backup", "--priority", "3")
     ctl("log", "--write", "all is well")
-    newest, oldest = ctl("log").out.splitlines()
+    oldest, newest = ctl("log").out.splitlines()
     assert "  n1  note[" in newest and newest.endswith(": all is well")
     assert "  backup[" in oldest and oldest.endswith("error: disk is\\x1b[2J full")
     assert len(ctl("log", "-n", "1", "--json").json["entries"]) == 1

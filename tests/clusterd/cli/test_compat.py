@@ -7,7 +7,7 @@ import socket
 import time
 from typing import Any
 
-from clusterd.cli.status import compat
+from clusterd.admin import compat_problems
 from clusterd.control.responses.programs import Programs
 from tests.clusterd.cli.conftest import Ctl, shaped
 from tests.clusterd.conftest import ServedNode
@@ -56,14 +56,14 @@ def test_refusals_that_no_longer_matter_are_no_problems():
     """A program that has connected since, and one that has not tried again for an hour, need no attention."""
     rows: Programs = {"connected": [{**connected("cpg", "attrd", 10), "uid": 101}], "refused": [refused("attrd")]}
     rows["refused"].append(refused("crmd", age=7200))
-    assert list(compat.find_problems(rows, own_host=False)) == []
+    assert list(compat_problems.find_problems(rows, own_host=False)) == []
 
 
 def test_the_process_that_holds_a_socket_is_found():
     """The name is padded to the full length, as libqb does."""
     name = f"clusterd-test-{os.getpid()}"
-    assert compat.find_holder(name) is None
+    assert compat_problems.find_holder(name) is None
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(b"\0" + name.encode().ljust(107, b"\0"))
         listener.listen()
-        assert compat.find_holder(name) == (os.getpid(), os.geteuid())
+        assert compat_problems.find_holder(name) == (os.getpid(), os.geteuid())

@@ -14,12 +14,12 @@ from typing import Any, cast
 
 import pytest
 
+from clusterd.admin.doctor import arbiter, certificates, configuration, daemon, disk, network, password, run, services
+from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.run import CHECKS
 from clusterd.admin.processes import service
 from clusterd.auth.password import password_file
-from clusterd.cli.context import CommandContext
-from clusterd.cli.doctor import arbiter, certificates, configuration, daemon, disk, network, password, run, services
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.doctor.run import CHECKS
+from clusterd.cli.terminal import Terminal
 from clusterd.client import NotFound
 from clusterd.config import authkey
 from clusterd.host import disk_probe, sockets
@@ -32,20 +32,16 @@ from tests.clusterd.fake import CONFIG, FakeBackend
 from tests.clusterd.jobs.test_certificate_renewal import made
 from transport.io.files import write_durably
 
-OPTIONS = {"json": False, "node": None, "lab": None, "socket": "/nowhere"}
-
 
 def patient(directory: Path, text: str | None = CONFIG, running: bool = True, **known: Any) -> NodeFacts:
     """Return the facts of a node with its files in `directory`. known: facts that replace those of FakeBackend."""
-    found = NodeFacts(CommandContext({}, OPTIONS))
+    found = NodeFacts(Terminal("/nowhere"))
     config = directory / "corosync.conf"
     if text is not None:
         config.write_text(text)
-    words = ["--config", str(config), "--state", str(directory), "--node", "n1"]
-    from clusterd.__main__ import parse_options
-
+    options = DaemonOptions(config, directory, node="n1")
     answers = {"status": FakeBackend().status() if running else None, "pid": os.getpid() if running else None}
-    answers |= {"links": FakeBackend().links()["links"], "active_text": text, "options": parse_options(words)}
+    answers |= {"links": FakeBackend().links()["links"], "active_text": text, "options": options}
     found.__dict__.update(answers | known)
     return found
 
@@ -55,7 +51,8 @@ def test_every_check_reports_on_an_empty_host(
 ):
     """Each check has a row of at most 80 columns. The command exits 1, because there is a problem."""
     node.stop()
-    monkeypatch.setattr(NodeFacts, "options", DaemonOptions(Path("/nowhere/corosync.conf"), tmp_path))
+    monkeypatch.setattr("clusterd.admin.doctor.node_facts.DEFAULT_CONFIG", Path("/nowhere/corosync.conf"))
+    monkeypatch.setattr("clusterd.admin.doctor.node_facts.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
     only_if_found = "old nodes", "trust store", "group", "uidgid", "heuristics", "old backups"
@@ -168,7 +165,7 @@ def test_keys_do_not_match_configuration(tmp_path: Path):
 def test_expiring_certificate(node: ServedNode, monkeypatch: pytest.MonkeyPatch, left: float, said: str):
     monkeypatch.setattr(certificate_renewal, "read_certificates", lambda client: (made(), {}))
     monkeypatch.setattr(certificate_renewal.certificates, "days_left", lambda certificate, now: left)
-    found = NodeFacts(CommandContext({}, {**OPTIONS, "socket": node.path}))
+    found = NodeFacts(Terminal(node.path))
     assert certificates.certificates(found)[:3] == (
         "problem",
         f"the certificate of hp1 {said}",

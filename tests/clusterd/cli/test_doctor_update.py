@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin.doctor import certificates, update
 from clusterd.admin.processes import replaced_units
 from clusterd.auth.certificates import create_authority
-from clusterd.cli.doctor import certificates, update
 from clusterd.host import daily_backup
 from tests.clusterd.config.samples import three
 

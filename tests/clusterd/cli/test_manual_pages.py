@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 from clusterd.admin.processes.install import PROGRAMS
-from clusterd.cli.grammar import COMMANDS, GLOBAL_OPTIONS
-from clusterd.cli.manual_pages import _STATUS, PAGES
+from clusterd.cli.declare import GLOBAL_OPTIONS
+from clusterd.cli.help import usage
+from clusterd.cli.manual_pages import EXIT_STATUSES, PAGES
 from clusterd.cli.roff import Page, escape
+from clusterd.cli.root import ROOT
 from clusterd.control.codes import EXIT_STATUS
 from tests.clusterd.cli.conftest import Ctl
 
@@ -38,13 +40,16 @@ def test_groff_accepts_every_page(name: str):
 def test_page_has_every_command_and_option():
     """Hyphens are escaped so that commands can be copied."""
     text = PAGES["clusterctl"]().text
-    for command in COMMANDS:
-        _, found, entry = text.partition(f"\n.TP\n.B {escape(command.usage)}\n")
+    for command in ROOT.walk():
+        _, found, entry = text.partition(f"\n.TP\n.B {escape(usage(command))}\n")
         assert found, command.words
         entry = entry.split("\n.RE\n")[0]
-        for taken in (*(one.name for one in command.arguments), *(f"--{one.name}" for one in command.options)):
+        for taken in (
+            *(one.human_readable_name for one in command.arguments),
+            *(one.opts[-1] for one in command.options),
+        ):
             assert escape(taken) in entry, (command.words, taken)
-    assert all(f"{escape('--' + option.name)}" in text for option in GLOBAL_OPTIONS)
+    assert all(escape(option.opts[0]) in text for option in GLOBAL_OPTIONS)
 
 
 def test_every_installed_command_has_a_page():
@@ -68,7 +73,7 @@ def test_page_has_hidden_link_options():
 
 
 def test_page_has_every_exit_status():
-    assert {int(code) for code, _ in _STATUS} == {0, *EXIT_STATUS.values()}
+    assert {int(code) for code, _ in EXIT_STATUSES} == {0, *EXIT_STATUS.values()}
 
 
 @pytest.mark.full

@@ -58,6 +58,19 @@ SEED_ORDER = (
 )
 
 
+def test_a_healthy_cluster_shows_the_verdict_and_one_table():
+    verdict, empty, heading, *rows = drawn(render.brief_status(FakeBackend().status())).splitlines()
+    assert (verdict, empty) == ("Quorate: 3 of 3 votes, 2 needed. Any one node may fail.", "")
+    assert (heading.split()[0], [row.split()[2] for row in rows]) == ("Nodeid", ["n1", "n2", "n3"])
+
+
+def test_the_brief_status_shows_what_is_unusual():
+    status = FakeBackend().status()
+    status["cluster"]["standalone"] = True
+    status["store"] |= {"writable": False, "reason": "the disk is full"}
+    assert in_order(drawn(render.brief_status(status)), "Nodeid", "standalone", "Read-only:        the disk is full")
+
+
 def test_status_has_the_order_of_pvecm():
     """The order is that of `pvecm status`."""
     text = drawn(render.status(FakeBackend().status()))

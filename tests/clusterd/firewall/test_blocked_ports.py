@@ -8,7 +8,7 @@ import pytest
 
 from clusterd.firewall.blocked_ports import check_ports
 from clusterd.firewall.packet_filter import Packet
-from tests.clusterd.cli.test_packet_filter import ACCEPT, DROP, ruleset, when
+from tests.clusterd.admin.doctor.test_packet_filter import ACCEPT, DROP, ruleset, when
 
 BROWSER = Packet(True, "10.0.0.2", "10.0.0.2", 40000, 0, "eth0", protocol="tcp")
 TCP, UDP = ({"payload": {"protocol": protocol, "field": "dport"}} for protocol in ("tcp", "udp"))

@@ -10,17 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.__main__ import parse_options
-from clusterd.cli.context import CommandContext
-from clusterd.cli.doctor import configuration
-from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor import configuration
+from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.cli.terminal import Terminal
 from clusterd.host import owner
-from clusterd.state.config_files import load_for_this_host
+from clusterd.state.config_files import DaemonOptions, load_for_this_host
 from tests.clusterd.fake import CONFIG
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("root")]
 USER = 12345
-OPTIONS = {"json": False, "node": None, "lab": None}
 
 
 @pytest.fixture
@@ -78,7 +76,7 @@ def test_a_link_to_a_socket_of_root_lends_no_rights(place: Path):
         listener.bind(str(place.parent / "s"))
         listener.listen()
         (place / "s").symlink_to(place.parent / "s")
-        with CommandContext({}, {**OPTIONS, "socket": str(place / "s")}).daemon_rights():
+        with Terminal(str(place / "s")).daemon_rights():
             assert os.geteuid() == USER
 
 
@@ -88,8 +86,8 @@ def test_doctor_opens_no_file_of_root_for_the_daemon(place: Path, config: str, k
     (place.parent / "shadow").chmod(0o600)
     (place / "authkey").symlink_to(place.parent / "shadow")
     (place.parent / config).write_text(CONFIG)
-    facts = NodeFacts(CommandContext({}, {**OPTIONS, "socket": str(place / "s")}))
-    words = ["--config", str(place.parent / config), "--key", str(place.parent / key), "--node", "n1"]
-    facts.__dict__.update(status={}, pid=1, options=parse_options(words))
+    facts = NodeFacts(Terminal(str(place / "s")))
+    options = DaemonOptions(place.parent / config, place, "n1", place.parent / key)
+    facts.__dict__.update(status={}, pid=1, options=options)
     facts.__dict__["config"] = load_for_this_host(CONFIG.encode(), "", "n1")
     assert "Permission denied" in configuration.keys(facts).message

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.cli.status import compat
+from clusterd.admin import compat_problems
 from clusterd.compat.listener import __main__ as listener
 from clusterd.control.compat_services import SERVICES
 from clusterd.host import socket_names
@@ -28,8 +28,8 @@ def test_the_holder_of_a_name_is_reported(monkeypatch: pytest.MonkeyPatch, uid: 
 
 def test_doctor_names_a_user_who_has_taken_any_of_the_names(monkeypatch: pytest.MonkeyPatch):
     """The process can call itself clusterd, so only its user counts."""
-    monkeypatch.setattr(compat, "find_holder", {"cmap": Holder(os.getpid(), 1000)}.get)
-    found = next(compat.find_problems({"connected": [], "refused": []}, own_host=True))
+    monkeypatch.setattr(compat_problems, "find_holder", {"cmap": Holder(os.getpid(), 1000)}.get)
+    found = next(compat_problems.find_problems({"connected": [], "refused": []}, own_host=True))
     assert found["code"] == "compat_name_taken" and f"process {os.getpid()} of user 1000" in found["text"]
 
 

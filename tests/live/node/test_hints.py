@@ -48,7 +48,7 @@ def test_a_crashed_node_has_not_left_and_is_started_as_status_says(lab: Callable
         assert ended < cluster.status(1)["problems"][0]["since"]
         follow(find(r"\(since \d\d:\d\d\)\s+> (.*\S)", ask(cluster, "status")))
         cluster.wait_complete()
-        wait_until(lambda words=words: "n3 joined" in ask(cluster, "log").partition(words)[0], "its return")
+        wait_until(lambda words=words: "n3 joined" in ask(cluster, "log").rpartition(words)[2], "its return")
 
 
 @pytest.mark.parametrize("nodes, moved", [(2, 2), (3, 2), (2, 1)])

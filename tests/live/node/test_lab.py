@@ -181,7 +181,7 @@ def test_output_without_json_is_a_table(lab: LabCommand):
     out = lab.run("lab", "status").stdout.decode()
     assert f"Lab {lab.name}: 3 nodes, 2 links" in out
     assert out.count("running") == 3
-    assert "Quorate:          Yes" in lab.run("--node", 1, "status").stdout.decode()
+    assert "Quorate:          Yes" in lab.run("--node", 1, "status", "--verbose").stdout.decode()
 
 
 def test_an_invalid_setting_leaves_no_lab(tmp_path: Path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from clusterd.cli.doctor import group
+from clusterd.admin.doctor import group
 from tests.clusterd.config.samples import three
 
 

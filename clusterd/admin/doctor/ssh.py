@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from clusterd.cli.doctor.finding import Finding, ok, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.finding import Finding, ok, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 
 
 def root_keys(facts: NodeFacts) -> Finding:

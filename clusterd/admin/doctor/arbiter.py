@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.control.hints import after_quorum
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from clusterd.cli.doctor.finding import Finding, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.host import daily_backup
+from clusterd.text import printable
 
 _OLD = "0.3."
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.cli.doctor.network import check_ruleset
+from clusterd.admin.doctor.network import check_ruleset
 from clusterd.firewall.packet_filter import Packet
 
 DPORT, SPORT = ({"payload": {"protocol": "udp", "field": field}} for field in ("dport", "sport"))

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from clusterd.cli.doctor.finding import Finding
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding
+from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.text import printable
 
 
 def rights(facts: NodeFacts) -> Finding | None:

@@ -6,21 +6,60 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
+from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from clusterd.admin.full_status import full_status
-from clusterd.cli.context import CommandContext, is_missing
-from clusterd.cli.hints import hint_for
 from clusterd.client.errors import ClientError, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner
+from clusterd.host.presence import is_missing
+from clusterd.state.config_files import DaemonOptions, read_config
+from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
 
 if TYPE_CHECKING:
     from clusterd.client import Client
     from clusterd.config.schema import ClusterConfig
     from clusterd.control.responses.status import Link, Metric, Status
-    from clusterd.state.config_files import DaemonOptions
+
+
+class Repairable(Protocol):
+    def hint(self) -> str:
+        """Return which damaged file keeps the daemon from starting, and the next step; "" if none does."""
+
+
+class SelectedNode(Protocol):
+    """The node to check: this host's, or the node `node` of the lab `lab_name`. The CLI's Terminal is one."""
+
+    node: str | None
+
+    @property
+    def lab_name(self) -> str: ...
+    def socket(self) -> str: ...
+    def client(self) -> Client: ...
+    def hint_for(self, error: ClientError) -> str: ...
+    def stopped_node(self) -> Repairable | None: ...
+
+
+def _read_options(pid: int) -> DaemonOptions:
+    """Return the options of a running daemon, or the defaults if its command line cannot be read."""
+    try:
+        line = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
+    except OSError:
+        line = []
+    words = [part for word in line for part in (word.split("=", 1) if word.startswith("--") else [word])]
+    given = dict(pairwise(words))
+    paths = {name: Path(given[f"--{name}"]) for name in ("config", "state", "key", "identity") if f"--{name}" in given}
+    return DaemonOptions(
+        config=paths.get("config", DEFAULT_CONFIG),
+        state=paths.get("state", DEFAULT_STATE),
+        node=given.get("--node"),
+        key=paths.get("key"),
+        identity=paths.get("identity"),
+        socket=given.get("--socket", DEFAULT_SOCKET),
+        lab="--lab" in words,
+    )
 
 
 class NodeFacts:
@@ -36,8 +75,8 @@ class NodeFacts:
     is_hung:       True if the daemon has its socket open, but did not answer the last failed query.
     """
 
-    def __init__(self, context: CommandContext) -> None:
-        self._context = context
+    def __init__(self, selected: SelectedNode) -> None:
+        self._selected = selected
         self.config_errors: list[str] = []
         self.query_error = ""
         self.query_hint = ""
@@ -48,7 +87,7 @@ class NodeFacts:
 
     def client(self) -> Client:
         """Return a connection for checks that make several queries. Raises ClientError."""
-        return self._context.client()
+        return self._selected.client()
 
     def query(self, operation: str, *arguments: Any, **named: Any) -> Any:
         """Call a client method and return its answer, or None if it fails."""
@@ -61,10 +100,10 @@ class NodeFacts:
 
     def _ask(self, ask: Callable[[Client], Any]) -> Any:
         try:
-            with self._context.client() as client:
+            with self._selected.client() as client:
                 return ask(client)
         except ClientError as error:
-            self.query_error, self.query_hint = error.message, hint_for(self._context, error)
+            self.query_error, self.query_hint = error.message, self._selected.hint_for(error)
             self.is_hung = isinstance(error, NoDaemon) and error.reason == "silent"
             return None
 
@@ -101,42 +140,27 @@ class NodeFacts:
     def pid(self) -> int | None:
         """The daemon's process id, or None if there is no daemon or if its process is not visible from here."""
         pid = self.status["node"]["pid"] if self.status is not None else None
-        return pid if pid is not None and os.path.exists(f"/proc/{pid}") else None
+        return pid if pid is not None and os.path.exists(f"/proc/{pid}") else None  # noqa: PTH110
 
     # -- the files -------------------------------------------------------------------------------------------
 
     @cached_property
     def options(self) -> DaemonOptions:
-        """The daemon's command-line options, which contain the paths of its files.
-
-        If the daemon is not running, these are the options of the given lab node, or the defaults.
-        """
-        from clusterd.__main__ import parse_options
-
-        words: list[str] = []
+        """The options of the running daemon, or else those of the given lab node, or the defaults."""
         if self.pid is not None:
-            words = self._daemon_options(self.pid)
-        elif self._context.options["node"]:
+            return _read_options(self.pid)
+        if self._selected.node:
             from clusterd.lab.layout import load_existing
 
-            lab = load_existing(self._context.lab_name)
-            where = lab.node_dir(lab.node(self._context.options["node"]))
-            words = ["--config", f"{where}/corosync.conf", "--state", f"{where}/state", "--node", Path(where).name]
-        return parse_options(words)
-
-    @staticmethod
-    def _daemon_options(pid: int) -> list[str]:
-        try:
-            words = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
-        except OSError:
-            return []
-        first = next((place for place, word in enumerate(words) if word.startswith("--")), len(words))
-        return [word for word in words[first:] if word]
+            lab = load_existing(self._selected.lab_name)
+            where = Path(lab.node_dir(lab.node(self._selected.node)))
+            return DaemonOptions(where / "corosync.conf", where / "state", node=where.name)
+        return DaemonOptions(DEFAULT_CONFIG, DEFAULT_STATE, node=None)
 
     @property
     def lab(self) -> bool:
         """True if the checked node belongs to a lab."""
-        return bool(self._context.options["node"]) or bool(self.options.lab)
+        return bool(self._selected.node) or self.options.lab
 
     @contextmanager
     def owner_rights(self) -> Iterator[None]:
@@ -144,7 +168,7 @@ class NodeFacts:
         directory = self.options.config.parent
         with ExitStack() as rights:
             if self.pid is not None:  # whoever controls the socket has chosen the process, and thus the paths
-                rights.enter_context(owner.rights_of_owner(Path(self._context.socket()).absolute().parent))
+                rights.enter_context(owner.rights_of_owner(Path(self._selected.socket()).absolute().parent))
             rights.enter_context(owner.rights_of_owner(directory))
             yield
 
@@ -165,7 +189,7 @@ class NodeFacts:
     @cached_property
     def damage_hint(self) -> str:
         """Which damaged file keeps the daemon from starting, and the next step; "" if none does."""
-        node = self._context.stopped_node() if self.status is None else None
+        node = self._selected.stopped_node() if self.status is None else None
         return node.hint() if node is not None else ""
 
     @property
@@ -177,7 +201,6 @@ class NodeFacts:
     def config(self) -> ClusterConfig | None:
         """The configuration on disk, or None if the daemon would reject it."""
         from clusterd.config.parser import ConfigError
-        from clusterd.state.config_files import read_config
 
         try:
             return read_config(self.options.config, self.options.state, self.options.node, rights=self.owner_rights())

@@ -5,13 +5,12 @@ from __future__ import annotations
 import os
 import time
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, ok, problem, reported, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.client.errors import Failed
 from clusterd.health.problems import disk_hint, disk_problem
 from clusterd.host import disk_probe
-from clusterd.text import format_size
+from clusterd.text import format_size, printable
 
 _SYNCS = 20
 _GOOD = 0.010  # longest acceptable fsync, in seconds

@@ -6,10 +6,10 @@ import asyncio
 import os
 import socket
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.control.hints import after_quorum
+from clusterd.text import printable
 
 
 def file(facts: NodeFacts) -> Finding:
@@ -59,7 +59,7 @@ def keys(facts: NodeFacts) -> Finding:
     if facts.config is None:
         return skipped("no valid configuration")
     paths = key_paths(facts.options, facts.config)
-    if any(os.path.exists(path) and not os.access(path, os.R_OK) for path in paths) or not os.access(
+    if any(os.access(path, os.F_OK) and not os.access(path, os.R_OK) for path in paths) or not os.access(
         paths[0].parent, os.X_OK
     ):
         return skipped("only root and the daemon's user may read the keys")

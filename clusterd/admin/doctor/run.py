@@ -1,4 +1,4 @@
-"""`doctor`: runs all checks and prints their findings. To add a check, write a function and add a row to CHECKS."""
+"""Runs all checks of `doctor`. To add a check, write a function and add a row to CHECKS."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from typing import TYPE_CHECKING
 
-from clusterd.cli.context import CommandContext
-from clusterd.cli.doctor import (
+from clusterd.admin.doctor import (
     arbiter,
     certificates,
     configuration,
@@ -21,14 +20,11 @@ from clusterd.cli.doctor import (
     ssh,
     update,
 )
-from clusterd.cli.doctor.finding import Finding, problem, reported
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.hints import adapt_commands
+from clusterd.admin.doctor.finding import Finding, problem, reported
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.host import extensions
 
 if TYPE_CHECKING:
-    from rich.console import RenderableType
-
     from clusterd.control.responses.status import Problem
 
 Check = Callable[[NodeFacts], Finding | None]
@@ -75,24 +71,17 @@ CHECK_TIMEOUT = 15.0
 """Maximum duration of a check, in seconds."""
 
 
-def run(context: CommandContext) -> int:
-    """Run all checks. Return 1 if any of them found a problem; warnings do not count."""
-    facts = NodeFacts(context)
-    if context["deep"]:
+def examine(facts: NodeFacts, deep: bool = False) -> list[tuple[str, Finding]]:
+    """Run all checks, and return the findings, each with the name of its check.
+
+    deep: first have the daemon read its store back from disk, and repair any damage.
+    """
+    if deep:
         facts.verify_store()
-    found = list(_find(facts))
-    rows = [_to_row(name, one) for name, one in found]
-
-    def human() -> RenderableType:
-        from clusterd.cli.doctor.render import findings
-
-        return findings((name, one._replace(advice=adapt_commands(context, one.advice))) for name, one in found)
-
-    context.print_answer({"checks": rows}, human)
-    return int(any(one.state == "problem" for _, one in found))
+    return list(_find(facts))
 
 
-def _to_row(name: str, found: Finding) -> dict[str, object]:
+def to_row(name: str, found: Finding) -> dict[str, object]:
     """Return a finding for `--json`. Only warnings and problems have a code."""
     code = found.code or f"doctor_{name.replace(' ', '_')}"
     return {

@@ -7,10 +7,10 @@ import os
 import subprocess
 from pathlib import Path
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.host import owner
+from clusterd.text import printable
 
 
 def running(facts: NodeFacts) -> Finding:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, reported, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, ok, problem, reported, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.host import daily_backup, proxmox, sockets
+from clusterd.text import printable
 
 _ONLY_HOST = "only checked for the host's own daemon"
 _NO_JOINS = "hosts cannot join through this node"
@@ -68,14 +68,14 @@ def web(facts: NodeFacts) -> Finding:
 
 def programs(facts: NodeFacts) -> Finding:
     """Check that programs for corosync and pmxcfs can use this node."""
+    from clusterd.admin import compat_problems
     from clusterd.admin.processes import replaced_units
-    from clusterd.cli.status import compat
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)
     if (answer := facts.query("programs")) is None:
         return skipped(facts.query_error)
-    for one in compat.find_problems(answer, own_host=True):
+    for one in compat_problems.find_problems(answer, own_host=True):
         return Finding("warning", one["text"], one["fix"] or "clusterctl compat status", one["code"])
     if not answer["connected"] and not replaced_units.is_wanted():
         return skipped("clusterd-compat is not installed")

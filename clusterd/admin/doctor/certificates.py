@@ -7,10 +7,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.control.hints import after_quorum
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.client import Client

@@ -9,13 +9,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
-from clusterd.cli.doctor.finding import Finding, ok, problem, skipped, warning
-from clusterd.cli.doctor.node_facts import NodeFacts
-from clusterd.cli.output import printable
+from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
+from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.control.hints import after_quorum
 from clusterd.firewall.blocked_ports import allow_ports, saved_rules
 from clusterd.firewall.packet_filter import Fate, Packet, PacketFilter
 from clusterd.host import interfaces, sockets
+from clusterd.text import printable
 
 
 def _own_links(facts: NodeFacts) -> list[tuple[int, str, int]]:
