@@ -1,3 +1,1 @@
-"""Implements clusterctl. This folder contains the framework, `specs/` the command table, and each other subfolder the
-commands for one topic.
-"""
+"""Implements clusterctl. root.py lists the commands, and each subfolder has those of one topic."""

@@ -13,6 +13,7 @@ import click
 
 from clusterd.cli.output import write
 from clusterd.cli.values import LAB, LAB_NODE, LOCAL_FILE, Value
+from clusterd.host import extensions
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -183,9 +184,7 @@ class Group(Command, click.Group):
 
 
 def _load(reference: str) -> Any:
-    from clusterd.cli import bridge
-
-    return bridge.find(f"clusterd.cli{reference}" if reference.startswith(".") else reference)
+    return extensions.load(f"clusterd.cli{reference}" if reference.startswith(".") else reference)
 
 
 def command(function: Function) -> Command:

@@ -1,40 +1,14 @@
-"""Prints progress and asks for passwords and confirmation in commands with several steps."""
+"""Asks for passwords and confirmation."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
 
-from clusterd.cli.output import for_terminal, printable, styled
-from clusterd.cli.terminal import Terminal
+from clusterd.cli.output import for_terminal
 from clusterd.client import Client, Failed, UsageError
 
 MAX_PASSWORD = 128  # characters
-
-
-class Steps:
-    """Prints each completed step and each warning, and collects both for the `--json` output.
-
-    Call the object with a sentence that describes the completed step.
-    """
-
-    def __init__(self, context: Terminal) -> None:
-        self._context = context
-        self.done: list[str] = []
-        self.warnings: list[str] = []
-
-    def __call__(self, sentence: str) -> None:
-        self.done.append(sentence)
-        if not self._context.json:
-            self._context.print(f"{styled('ok', '32')}  {printable(sentence)}")
-
-    def warn(self, sentence: str | None) -> None:
-        """Print a warning. Do nothing if `sentence` is None or empty."""
-        if not sentence:
-            return
-        self.warnings.append(sentence)
-        if not self._context.json:
-            self._context.print(f"{styled('!!', '33')}  {printable(sentence)}")
 
 
 def check_may_change(client: Client) -> None:

@@ -59,7 +59,7 @@ def diff(ui: Terminal, path: str, revision: int | None, to: int | None) -> None:
 @path_argument
 @click.option("--revision", metavar="R", type=REVISION, help="the version to restore; see `fs log`")
 def restore(ui: Terminal, path: str, revision: int | None) -> int:
-    """Restore a deleted file or directory, or an earlier version.
+    """Restore a deleted file, or an earlier version.
 
     Without --revision, PATH must have been deleted, and its last version returns.
     The version is written as a new revision. In a directory, files that did not

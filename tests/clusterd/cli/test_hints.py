@@ -7,16 +7,12 @@ from typing import Any
 import pytest
 
 from clusterd.admin.processes import service
-from clusterd.cli.context import CommandContext
 from clusterd.cli.hints import adapt_commands, hint_for
+from clusterd.cli.terminal import Terminal
 from clusterd.client import ClientError, NoDaemon, NoQuorum
 from clusterd.health.quorum_hint import regain_quorum
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import FakeBackend
-
-
-def context(**options: Any) -> CommandContext:
-    return CommandContext({}, {"json": False, "lab": None, "node": None, "socket": None} | options)
 
 
 @pytest.mark.parametrize(
@@ -32,14 +28,14 @@ def context(**options: Any) -> CommandContext:
     ],
 )
 def test_commands_reach_the_lab(hint: str, adapted: str):
-    assert adapt_commands(context(lab="x", node="1"), hint) == adapted
-    assert adapt_commands(context(), hint) == adapt_commands(context(lab="x", node="1", json=True), hint) == hint
+    assert adapt_commands(Terminal(lab="x", node="1"), hint) == adapted
+    assert adapt_commands(Terminal(), hint) == adapt_commands(Terminal(lab="x", node="1", json=True), hint) == hint
 
 
 @pytest.mark.parametrize("systemd, command", [(True, "journalctl -u clusterd --grep x"), (False, "grep x /")])
 def test_the_log_is_a_file_without_systemd(monkeypatch: pytest.MonkeyPatch, systemd: bool, command: str):
     monkeypatch.setattr(service, "has_systemd", lambda: systemd)
-    assert adapt_commands(context(), "on hp2: journalctl -u clusterd --grep x").startswith(f"on hp2: {command}")
+    assert adapt_commands(Terminal(), "on hp2: journalctl -u clusterd --grep x").startswith(f"on hp2: {command}")
 
 
 @pytest.mark.parametrize(
@@ -64,7 +60,7 @@ def test_a_hint_about_an_earlier_attempt_is_not_replaced(kind: type[ClientError]
     monkeypatch.delenv("CLUSTERD_SOCKET", raising=False)
     monkeypatch.setattr("clusterd.cli.terminal.DEFAULT_SOCKET", node.path)
     error = kind("failed", "an earlier attempt may have made the change", errno="EROFS", reason="exited")
-    assert hint_for(context(lab="none"), error) == error.hint
+    assert hint_for(Terminal(lab="none"), error) == error.hint
 
 
 @pytest.mark.parametrize(

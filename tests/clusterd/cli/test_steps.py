@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from clusterd.cli.context import CommandContext
-from clusterd.cli.steps import Steps, is_interactive, read_secret
+from clusterd.cli.steps import is_interactive, read_secret
+from clusterd.cli.terminal import Terminal
 from clusterd.client import UsageError
 from tests.clusterd.cli.conftest import Ctl
 
@@ -37,7 +37,7 @@ def test_closed_stdin_is_not_a_terminal(monkeypatch: pytest.MonkeyPatch):
 
 def test_warnings_are_collected():
     """With --json, warnings appear only in the answer."""
-    steps = Steps(CommandContext({}, {"json": True}))
+    steps = Terminal(json=True)
     steps.warn("TCP port 8006 is taken")
     steps.warn(None)
     assert steps.warnings == ["TCP port 8006 is taken"]

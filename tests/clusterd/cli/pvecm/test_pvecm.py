@@ -317,7 +317,7 @@ def test_imports_no_heavy_modules():
     """pvecm imports no heavy modules, because scripts call it in loops."""
     code = "import sys\nfrom clusterd.cli.pvecm.__main__ import main\nmain(['apiver'])\nprint(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, cwd=ROOT).stdout
-    assert not {"rich", "pydantic", "asyncio", "clusterd.cli.grammar"} & set(loaded.split())
+    assert not {"rich", "pydantic", "asyncio", "clusterd.cli.root"} & set(loaded.split())
 
 
 def test_online_node_is_not_removed(pvecm: Pvecm):
