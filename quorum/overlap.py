@@ -31,9 +31,9 @@ TOO_MUCH = (
     "node's votes by one"
 )
 DEVICE_FIRST = (
-    "nodes' votes can change only while the quorum device has none; `clusterctl add`, `delnode` and `set-votes` take "
-    "its votes away first, if the nodes are quorate without them; if they are not, start the missing nodes, or if "
-    "those are lost for good, run `clusterctl recover` (with the algorithm lms, stop the arbiter first)"
+    "nodes' votes can change only while the quorum device has none; `clusterctl join`, `node remove` and `node set` "
+    "take its votes away first, if the nodes are quorate without them; if they are not, start the missing nodes, "
+    "or if those are lost for good, run `clusterctl recover` (with the algorithm lms, stop the arbiter first)"
 )
 DEVICE: NodeId = -1
 """The quorum device in a list of voters."""

@@ -19,7 +19,7 @@ VALUE = "1"
 """Stands for each computed part of a message. It is a valid number, name and path."""
 COMMAND = re.compile(r"(?<![\w/-])clusterctl ((?:[^`;,()'\"\n ]+ ?)+)")
 END = re.compile(r"[.:]( |$)| (&&|>|\||first|again|instead|on|to|for|or|and|there|after|from|as|now|with)( |$)")
-COMPUTED = {"recover 1:", "qdevice setup 11 --corosync 1"}
+COMPUTED = {"recover 1:", "arbiter setup 11 --corosync 1"}
 """In these, the computed part is a verb, or a list of options."""
 NO_HINTS = "complete.py", "manual_pages.py"
 VERBS = "cannot", "command", "can", "that", "from", "instead"  # clusterctl is a noun before these words
@@ -39,7 +39,7 @@ def texts(source: str) -> Iterator[str]:
 
 def problem_with(command: str) -> str | None:
     """Return why the command line refuses a command, or None. Words in capitals stand for values."""
-    words = [VALUE if word.isupper() else word for word in shlex.split(END.split(command)[0])]
+    words = [VALUE if word.isupper() and word[0] != "-" else word for word in shlex.split(END.split(command)[0])]
     if not words or words[0] in (*VERBS, VALUE) or words[0].startswith("["):
         return None  # prose, a computed command, or a synopsis
     if CLUSTERCTL.find(" ".join(words)) or (words[1:2] == [VALUE] and isinstance(CLUSTERCTL.find(words[0]), Group)):

@@ -485,7 +485,7 @@ class Endpoint:
         self.out.append(Transmit(link, address, [data], urgent=True))
 
     def path_rows(self, now: float) -> list[PathRow]:
-        """Return all paths as `clusterctl links` shows them.
+        """Return all paths as `clusterctl link list` shows them.
 
         If a path is down and this node has to reject the peer's handshakes, the reason says so.
         """

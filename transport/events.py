@@ -95,7 +95,7 @@ class Beat:
 
 @dataclass(frozen=True, slots=True)
 class PathChange:
-    """A path came up or went down. `reason` is one short sentence for the log and `clusterctl links`."""
+    """A path came up or went down. `reason` is one short sentence for the log and `clusterctl link list`."""
 
     peer: NodeId
     link: LinkId

@@ -78,11 +78,13 @@ def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Wa
         raise OutcomeUnknown(text, "run clusterctl status to see which nodes are missing") from None
     except KeyboardInterrupt as stop:
         client.close()  # later requests must not wait behind the unanswered one
-        stop.add_note("the change remains active if all nodes confirm it; to roll it back, run `clusterctl undo`")
+        stop.add_note(
+            "the change remains active if all nodes confirm it; to roll it back, run `clusterctl config undo`"
+        )
         raise
     outcome = {**active, "confirmed": ended["confirmed"], "config_version": ended["config_version"]}
     if not ended["confirmed"]:
-        cause = f": {'; '.join(ended['reasons'])}" if ended["reasons"] else " by `clusterctl undo`"
+        cause = f": {'; '.join(ended['reasons'])}" if ended["reasons"] else " by `clusterctl config undo`"
         text = f"the change was rolled back on all nodes{cause}"
         raise Failed(text, "the previous configuration is active", **outcome, reasons=ended["reasons"])
     return outcome

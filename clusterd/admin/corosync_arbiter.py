@@ -37,7 +37,7 @@ def _instructions(arbiter: Arbiter, cluster: str, name: str) -> list[dict[str, s
         {"host": host, "command": f"corosync-qnetd-certutil -s -c /tmp/{quote(f'{name}.crq')} -n {quote(cluster)}"},
         {"host": "here", "command": f"scp {there}:{_DATABASE}/qnetd-cacert.crt ."},
         {"host": "here", "command": f"scp {there}:{_DATABASE}/{quote(f'cluster-{cluster}.crt')} ."},
-        {"host": "here", "command": f"clusterctl qdevice setup {host}{port} --corosync {' '.join(files)}"},
+        {"host": "here", "command": f"clusterctl arbiter setup {host}{port} --corosync {' '.join(files)}"},
     ]
 
 

@@ -90,7 +90,7 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
     )
     if DEVICE_KEY in private and not _is_replaceable(_read(client, DEVICE_KEY)):
         what = "the key for the arbiter, which only its administrator can replace"
-        yield Exposure("arbiter_key", what, (), "clusterctl qdevice status")
+        yield Exposure("arbiter_key", what, (), "clusterctl arbiter status")
 
 
 def _is_replaceable(credentials: str) -> bool:
@@ -111,14 +111,14 @@ def _find_settings(client: Client, node: str) -> Iterator[Exposure]:
     status = client.status()
     nodes = tuple(one["name"] for one in status["nodes"] if one["name"] != node and not one["local"])
     yield from _present(
-        Exposure("nodes", "other nodes", nodes, "clusterctl nodes"),
+        Exposure("nodes", "other nodes", nodes, "clusterctl node list"),
         Exposure("heuristics", "commands of the heuristics", commands, _SHOW_CONFIG),
         Exposure("uidgid", "local accounts with access", access, _SHOW_CONFIG),
         Exposure("storages", "storages", storages, f"clusterctl fs cat {STORAGES}"),
         Exposure("guests", "guests", guests, "clusterctl guest list"),
     )
     if status["cluster"].get("terminal"):
-        yield Exposure("terminal", "terminals in the web interface", (), "clusterctl set web.terminal off")
+        yield Exposure("terminal", "terminals in the web interface", (), "clusterctl config set web.terminal off")
 
 
 def _present(*exposures: Exposure) -> Iterator[Exposure]:

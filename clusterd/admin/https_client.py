@@ -149,7 +149,9 @@ def _exchange(
     except (OSError, http.client.HTTPException):
         if changes:
             text = f"the connection to {where} was lost before the reply"
-            raise OutcomeUnknown(text, "the change may have been made: run `clusterctl nodes` on that host") from None
+            raise OutcomeUnknown(
+                text, "the change may have been made: run `clusterctl node list` on that host"
+            ) from None
         raise
     finally:
         with contextlib.suppress(OSError):

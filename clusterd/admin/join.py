@@ -315,7 +315,7 @@ class JoinAttempt:
         except ClientError as error:
             votes = ""
             if request.votes != 1:
-                votes = f"; to set the votes, run clusterctl set-votes {request.name} {request.votes}"
+                votes = f"; to set the votes, run clusterctl node set {request.name} --votes {request.votes}"
             self._report(f"some steps are incomplete and will be retried by clusterd: {error.message}{votes}")
 
     def _wait(self, client: Client, deadline: Deadline, done: Callable[[Any], bool], failure: str) -> None:
@@ -332,7 +332,7 @@ class JoinAttempt:
             if not deadline.sleep():
                 reason = status["quorum"]["reason"] if not status["quorum"]["quorate"] else status["store"]["reason"]
                 text = f"after {JOIN_DEADLINE:.0f} s, this host {failure}: {reason}"
-                raise Failed(text, "run clusterctl check-network on a member")
+                raise Failed(text, "run clusterctl link check on a member")
 
     def _roll_back(self, was_running: bool, stopped: bool) -> bool:
         """Roll back the join on both sides. Return True if this host already has its vote and therefore stays a member.

@@ -46,7 +46,7 @@ from transport.core import SilentLog
 from transport.errors import WireError
 from transport.io import spare_files
 
-_ALONE_HINT = "add --alone to leave without the others, then run clusterctl delnode on another node"
+_ALONE_HINT = "add --alone to leave without the others, then run clusterctl node remove on another node"
 """The hint for a node that cannot leave because it has no quorum."""
 _CANNOT_ASK = "this node's daemon does not respond, so it cannot ask the other nodes to remove this node"
 _LEAVING = "leaving"
@@ -183,7 +183,7 @@ def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone
     except NoDaemon as error:
         if not alone:
             start = "clusterctl stop && clusterctl start" if error.reason == "silent" else "clusterctl start"
-            hint = f"run `{start}`; or add --alone, then run `clusterctl delnode` on another node"
+            hint = f"run `{start}`; or add --alone, then run `clusterctl node remove` on another node"
             raise NoDaemon(_CANNOT_ASK, hint) from error
 
 

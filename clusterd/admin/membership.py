@@ -62,10 +62,10 @@ def _check_options(config: ClusterConfig, options: NodeOptions) -> None:
             raise Conflict(f"{already}, which has no link {link}", f"run `clusterctl link add {link}`")
         spellings = {present, resolve_address(present, config.ip_version)}
         if spellings.isdisjoint({wanted.address, resolve_address(wanted.address, config.ip_version)}):
-            hint = f"run `clusterctl set-address {me.name} {wanted.address} --link {link}`"
+            hint = f"run `clusterctl node set {me.name} --address {wanted.address} --link {link}`"
             raise Conflict(f"{already}, with the address {present} on link {link}", hint)
     if options.votes not in (None, me.votes):
-        hint = f"run `clusterctl set-votes {me.name} {options.votes}`"
+        hint = f"run `clusterctl node set {me.name} --votes {options.votes}`"
         raise Conflict(f"{already}, with {plural(me.votes, 'vote')}", hint)
     if options.nodeid not in (None, me.id):
         raise Conflict(f"{already}, with the id {me.id}", "omit --nodeid")

@@ -87,7 +87,7 @@ def check_nodes(client: Client, status: Status) -> None:
     if not status["quorum"]["quorate"]:
         raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}")
     if away := [node["name"] for node in status["nodes"] if not node["online"]]:
-        hint = f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are gone for good with delnode"
+        hint = f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are gone for good with `node remove`"
         raise Conflict(f"all nodes must be online, but {_are(away, 'offline')}", hint)
     old = [node["name"] for node in status["nodes"] if _level(client, node["name"]) < DEVICE_LEVEL]
     if old:
@@ -351,7 +351,7 @@ def _rollback(
         try:
             _restore(client, before, had, new, warn)
         except ClientError as error:
-            warn(f"the previous settings are not restored: {error.message}; run `clusterctl qdevice setup` again")
+            warn(f"the previous settings are not restored: {error.message}; run `clusterctl arbiter setup` again")
         signal.signal(signal.SIGINT, handler)
         raise
     finally:

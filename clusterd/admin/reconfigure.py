@@ -94,7 +94,7 @@ def set_link(
     """Change a link's priority, port or addresses. addresses: pairs of a node and its new address."""
     found, keys = _resolve_addresses(client, addresses), _interface_keys(priority, port)
     if not found and not keys:
-        raise UsageError("nothing to change: specify addresses, --priority or --port", "clusterctl link change --help")
+        raise UsageError("nothing to change: specify addresses, --priority or --port", "clusterctl link set --help")
     values = [f"{name} {value}" for name, value in (("priority", priority), ("port", port)) if value is not None]
     done = f"link {link} was changed: {join_first([*values, *map('='.join, addresses)])}"
     return apply_change(client, partial(_edit_link, link=link, addresses=found, keys=keys), dry_run, report, done)
@@ -158,7 +158,7 @@ def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, 
         raise UsageError(str(error), "nothing was changed") from None
     for node, name in old.items():
         if new.get(node, name) != name:
-            hint = f"run `clusterctl rename --node {name or node} {new[node] or 'NEW'}`"
+            hint = f"run `clusterctl node rename {name or node} {new[node] or 'NEW'}`"
             raise UsageError(f"node {node} cannot be renamed this way, because its files would not move", hint)
     change = ConfigChange(before, with_version(text.encode(), version + 1), version)
     return _review_and_run(client, change, dry_run, report, "the configuration was changed", "the text is the same")
@@ -257,8 +257,8 @@ def _describe_manual_move(client: Client, change: ConfigChange) -> str:
     whose, restart = (f"{moved[0]}'s", f"on {moved[0]}") if len(moved) == 1 else ("every node's", "on each of them")
     return (
         f"If the old address is already gone, make this change in {whose} {file}, set config_version to "
-        f"{change.version + 1} there, and then, {restart}: clusterctl restart. When it has quorum, on {moved[0]}: "
-        "clusterctl reload"
+        f"{change.version + 1} there, and then, {restart}: clusterctl node restart. When it has quorum, on {moved[0]}: "
+        "clusterctl config reload"
     )
 
 

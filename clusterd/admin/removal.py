@@ -140,7 +140,7 @@ def _check_removal(client: Client, node: responses.Node, even_online: bool, forc
         hint = "nothing was changed; if the missing nodes are lost for good, run clusterctl recover"
         raise NoQuorum(f"the cluster cannot be changed from here: {quorum['reason']}", hint)
     if node["online"] and not even_online:
-        raise Conflict(f"{name} is online", f"switch it off first, or run clusterctl delnode {name} --leave")
+        raise Conflict(f"{name} is online", f"switch it off first, or run clusterctl node remove {name} --leave")
     left = find_leftovers(client, name)
     check_guests(name, left, force)
     if configured_votes(client, node["id"]) <= 1:  # otherwise its votes are reduced first, one at a time

@@ -79,7 +79,7 @@ def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> N
     """
     while _has_quorum(status := client.status()):
         left = None if deadline is None else max(0.001, deadline - time.monotonic())
-        lease = client.lease(LOCK, text="clusterctl restart", wait=left)
+        lease = client.lease(LOCK, text="clusterctl node restart", wait=left)
         try:
             held.enter_context(lease)
         except NoQuorum as error:  # a quorate node whose store is read-only

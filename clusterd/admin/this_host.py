@@ -81,7 +81,7 @@ def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *,
     if not was_running and (node := find_node()) is not None and (damaged := node.find_damage()):
         raise Conflict(damaged[0].text, damaged[0].hint())
     if create.read_own_config(paths) is None:
-        raise Conflict("this host is not in a cluster", "run `clusterctl create NAME` or `clusterctl add ADDR`")
+        raise Conflict("this host is not in a cluster", "run `clusterctl create NAME` or `clusterctl join ADDR`")
     for obstacle in service.find_obstacles(paths):
         recorder.warn(obstacle)
     started = service.start(paths)

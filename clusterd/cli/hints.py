@@ -18,7 +18,7 @@ from clusterd.lab import layout
 if TYPE_CHECKING:
     from clusterd.cli.terminal import Terminal
 
-_COMMAND = re.compile(r"(?:\b[Oo]n (?P<node>\S+): )?\bclusterctl (?P<word>[a-z-]+)")  # fixed format
+_COMMAND = re.compile(r"(?:\b[Oo]n (?P<node>\S+): )?\bclusterctl (?P<word>node restart|[a-z-]+)")  # fixed format
 _JOURNAL = re.compile(r"(?:\bon (?P<node>\S+): )?journalctl -u clusterd(?![\w-])(?: --grep (?P<word>\w+))?")
 _LAB_NODE = re.compile(r"n\d+")
 _OWN_HOST = (
@@ -57,7 +57,7 @@ def _without_daemon(ui: Terminal, error: NoDaemon, reason: str) -> str:
     if reason == "not_started" and is_missing(CONFIG_FILE):
         from clusterd.admin.importing import programs
 
-        hint = f"this host is not in a cluster: run `clusterctl create NAME` or `clusterctl add ADDR`{as_root}"
+        hint = f"this host is not in a cluster: run `clusterctl create NAME` or `clusterctl join ADDR`{as_root}"
         if programs.is_running(programs.COROSYNC):
             hint += ", or `clusterctl import` to move a cluster from corosync"
     elif reason in ("not_started", "exited"):
@@ -92,11 +92,11 @@ def adapt_commands(ui: Terminal, text: str) -> str:
 
 def _in_lab(ui: Terminal, found: re.Match[str]) -> str:
     lab, node, word = ui.lab_name, found["node"] or ui.node or "", found["word"]
-    is_command = word in ROOT.all_members() or word in ROOT.aliases
+    is_command = word.split()[0] in (*ROOT.all_members(), *ROOT.aliases)
     if word == "lab" or not is_command or (found["node"] and not _LAB_NODE.fullmatch(node)):
         return found[0]
-    if word in ("start", "stop", "restart"):
-        steps = ("stop", "start") if word == "restart" else (word,)
+    if word.split()[-1] in ("start", "stop", "restart"):
+        steps = ("stop", "start") if word not in ("start", "stop") else (word,)
         return " && ".join(layout.command(lab, f"{step} {node}") for step in steps)
     return f"clusterctl{'' if lab == layout.DEFAULT else f' --lab {lab}'} --node {node} {word}"
 

@@ -139,7 +139,7 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
         return []
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(removed["time"]))
     text = Text(f"removed from the cluster on {when} by {removed['by']}", BAD)
-    return [("Mode", text), ("", "To add it again, run `clusterctl leave`, then `clusterctl add`")]
+    return [("Mode", text), ("", "To add it again, run `clusterctl leave`, then `clusterctl join`")]
 
 
 def _token(answer: Status) -> list[tuple[str, str]]:

@@ -77,7 +77,7 @@ class Hello:
         if credential and "user" not in message:
             raise Failed(
                 "this node still runs a previous version of clusterd, which does not know users of the web interface",
-                "restart it: clusterctl restart",
+                "restart it: clusterctl node restart",
             )
         self.version = str(message["version"])
         self.node_id = int(message["node"]["id"])

@@ -69,7 +69,7 @@ class CompatServices:
     trusts:      returns True if root has admitted a program on this host. Set by the service cmap.
     authority:   the rights of local users. Set by the daemon.
     record:      adds an entry to the record. Set by the daemon.
-    change_votes: sets a node's votes as `clusterctl set-votes` does. Raises ClusterError. Set by the daemon.
+    change_votes: sets a node's votes as `clusterctl node set` does. Raises ClusterError. Set by the daemon.
     connections: open connections, in the order in which they were opened. The values have no meaning.
     closed:      name of a service -> the number of its closed connections.
     refusals:    the most recent ones.

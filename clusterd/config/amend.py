@@ -168,7 +168,7 @@ def add_link(draft: ConfigDraft, link: int, addresses: Mapping[int, str], keys: 
         if same and keys.items() <= found.items():
             return
         difference = "options" if same else "addresses"
-        raise BadArgument(f"link {link} already exists with other {difference}; use `clusterctl link change {link}`")
+        raise BadArgument(f"link {link} already exists with other {difference}; use `clusterctl link set {link}`")
     for node, address in sorted(addresses.items()):
         set_address(draft, node, link, address)
     set_interface(draft, link, keys)

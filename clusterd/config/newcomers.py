@@ -1,7 +1,7 @@
 """Finds nodes that another program has added to corosync.conf, such as Proxmox VE's join wizard or pcs.
 
 Such a node has no identity, because only clusterd knows that key. So it cannot become a member: whoever has the cluster
-key could otherwise claim to be that node. `clusterctl add` sends the identity of the new host safely.
+key could otherwise claim to be that node. `clusterctl join` sends the identity of the new host safely.
 """
 
 from __future__ import annotations

@@ -110,7 +110,7 @@ def renamed_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeCon
     """Return the reasons why an edited nodelist cannot rename nodes: their files would keep the old names."""
     return [
         f"the name of {old[ident].name} cannot be changed by editing, because its files would stay in "
-        f"nodes/{old[ident].name}: run `clusterctl rename --node {quote(old[ident].name)} {quote(new[ident].name)}`"
+        f"nodes/{old[ident].name}: run `clusterctl node rename {quote(old[ident].name)} {quote(new[ident].name)}`"
         for ident in sorted(old.keys() & new.keys())
         if old[ident].name != new[ident].name
     ]
@@ -122,7 +122,7 @@ def renamed_cluster(old: ClusterConfig, new: ClusterConfig) -> list[str]:
         return []
     return [
         f"the arbiter {old.device.host} knows this cluster as {old.cluster_name}: "
-        "run `clusterctl qdevice remove`, rename the cluster, then set up the arbiter again"
+        "run `clusterctl arbiter remove`, rename the cluster, then set up the arbiter again"
     ]
 
 

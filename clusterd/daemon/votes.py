@@ -1,4 +1,4 @@
-"""Changes a node's votes for a program of corosync, with the workflow of `clusterctl set-votes`.
+"""Changes a node's votes for a program of corosync, with the workflow of `clusterctl node set`.
 
 The workflow blocks, so it runs in a thread, as a client of this daemon.
 """

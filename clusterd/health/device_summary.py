@@ -176,7 +176,7 @@ def heuristics_problem(me: int, name_of: Callable[[int], str]) -> Problem:
 def setup_command(device: QuorumDevice) -> str:
     """Return the command that sets up the configured arbiter again."""
     port = f" --port {device['port']}" if device["port"] != DEFAULT_PORT else ""
-    return f"clusterctl qdevice setup {device['host']}{port}"
+    return f"clusterctl arbiter setup {device['host']}{port}"
 
 
 def join_connection_problems(found: Sequence[Problem], name_of: Callable[[int], str]) -> list[Problem]:

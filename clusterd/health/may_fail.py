@@ -29,7 +29,7 @@ _FIXES = {
     "level": "Start all nodes, then: clusterctl update status",
     "no_record": "Start all nodes, and let each of them reach the arbiter",
     "no_proof": "Start all nodes",
-    "foreign_arbiter": "Replace it with clusterd-qnetd: clusterctl qdevice setup --help",
+    "foreign_arbiter": "Replace it with clusterd-qnetd: clusterctl arbiter setup --help",
     "arbiter_unknown": "Update clusterd on the arbiter and on all nodes",
 }
 """The obstacles that no other problem reports, and that do not pass by themselves."""

@@ -171,9 +171,9 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
     cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
     if removed := cluster.get("removed"):
         text = f"{removed['by']} removed this node from the cluster"
-        return [error("quorum", me, text, "clusterctl leave, then clusterctl add ADDR", code="node_removed")]
+        return [error("quorum", me, text, "clusterctl leave, then clusterctl join ADDR", code="node_removed")]
     if cluster.get("standalone"):
-        fix = "clusterctl create NAME for a new cluster, or clusterctl add ADDR to join one"
+        fix = "clusterctl create NAME for a new cluster, or clusterctl join ADDR to join one"
         return [warning("quorum", me, "this host is not in a cluster", fix, code="standalone")]
     if "Forced" in quorum["flags"]:
         text = "local mode: what is written now is stored only on this node"
@@ -186,7 +186,7 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
         left = round(trial["until"] - status["time"])
         ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
         missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
-        step = "To roll it back at once: clusterctl undo" if quorum["quorate"] and left > 0 else None
+        step = "To roll it back at once: clusterctl config undo" if quorum["quorate"] and left > 0 else None
         if trial.get("stays"):
             ends, step = "stays active, but blocks other changes", "Repair that disk"
         text = f"configuration version {cluster['config_version']} {ends}{missing}"
@@ -242,7 +242,7 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
         return f"{name} answers, but clusterd is not running there", f"on {name}: clusterctl start"
     fixes: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: doctor,
-        PathCode.LOSSY: "Repair the network: `clusterctl links` shows the losses",
+        PathCode.LOSSY: "Repair the network: `clusterctl link list` shows the losses",
         PathCode.WRONG_KEY: "Copy authkey from a member to the node without quorum, and restart clusterd there",
         PathCode.WRONG_IDENTITY: f"on {name}: clusterctl doctor; on {me}: clusterctl doctor",
     }
@@ -292,7 +292,7 @@ def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Pr
         for link, peer in report.lossy:
             if peer in reports:
                 lossy.setdefault(link, {})[min(node, peer), max(node, peer)] = ""
-    found, fix = list[Problem](), "clusterctl check-network"
+    found, fix = list[Problem](), "clusterctl link check"
     for link, pairs in sorted(failed.items()):
         down = {pair: reason for pair, reason in pairs.items() if pair not in lossy.get(link, ())}  # it keeps returning
         grouped = _group_pairs(link, "is down", down, sorted(reports), name_of)
@@ -342,7 +342,7 @@ def restart_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list
             nodes.setdefault(report.restart, []).append(node)
     found = []
     for settings, group in nodes.items():
-        names, command = join_names([name_of(node) for node in group]), "clusterctl restart"
+        names, command = join_names([name_of(node) for node in group]), "clusterctl node restart"
         where = f"on {names}" if len(group) == 1 else "on one node at a time"
         text = f"{names} must restart to apply: {'; '.join(settings)}"
         only = group[0] if len(group) == 1 else None
@@ -357,7 +357,7 @@ def fencing_problem(reports: Mapping[int, NodeReport], token: float, name_of: Na
         return None
     nodes = join_names([name_of(node) for node, report in sorted(reports.items()) if report.fencing])
     text = f"{join_names(programs)} on {nodes} may fence healthy nodes: a silent node is excluded after {token:g} s"
-    fix = f"clusterctl set totem.token {FENCING_TOKEN * 1000:.0f}"
+    fix = f"clusterctl config set totem.token {FENCING_TOKEN * 1000:.0f}"
     return warning("in force", None, text, fix, code="token_too_short")
 
 
@@ -463,7 +463,7 @@ def certificate_problem(node: int, name: str, reason: str) -> Problem:
 def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
     """Return the problem of a node that has refused a newcomer. address: that of the refusing node."""
     text = f"another program tried to add {newcomer}, which only clusterctl can do"
-    return warning("programs", node, text, f"on {newcomer}: clusterctl add {address}", code="foreign_join")
+    return warning("programs", node, text, f"on {newcomer}: clusterctl join {address}", code="foreign_join")
 
 
 def firewall_problem(node: int, name: str, reason: str) -> Problem:

@@ -139,7 +139,7 @@ def connect(host: str, port: int, cluster: str, permission: str | DeviceCredenti
         if error.verify_code in WRONG_TIME:
             text = f"{where}: its certificate is not valid at this host's time ({error.verify_message})"
             raise Failed(text, "check the clocks of both hosts") from None
-        hint = "create a token there with `clusterd-qnetd invite`, then run `clusterctl qdevice setup` with it"
+        hint = "create a token there with `clusterd-qnetd invite`, then run `clusterctl arbiter setup` with it"
         raise Denied(f"{where}: this is not the arbiter that issued the cluster's certificate", hint) from None
     except (WireError, ssl.SSLError) as error:
         raise Failed(f"{where} does not answer like an arbiter: {error}", "check the address and the port") from None

@@ -61,4 +61,4 @@ def write_credentials(client: Client, credentials: DeviceCredentials, revision: 
         client.cas(PATH, credentials.encode(), revision)
     except Conflict:
         text = "another command has just changed the cluster's key for the arbiter"
-        raise Conflict(text, "run clusterctl qdevice status, and repeat the command if necessary") from None
+        raise Conflict(text, "run clusterctl arbiter status, and repeat the command if necessary") from None

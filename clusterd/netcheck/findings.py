@@ -108,7 +108,7 @@ def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Find
     refusing = [row for row in rows if row["state"] == "refused"]
     if refusing:
         message = f"does not work: no program is listening on UDP port {port_of(refusing[0]['remote'])} there."
-        advice = "Start clusterd or `clusterctl check-network --listen` there. A firewall may also be the cause."
+        advice = "Start clusterd or `clusterctl link check --listen` there. A firewall may also be the cause."
         yield _finding("bad", link, refusing, message, advice)
     silent = [row for row in rows if row["state"] == "silent"]
     there = [row for row in silent if row["loss_there"] == 1]

@@ -79,7 +79,7 @@ def invite(socket_path: str, ttl: float) -> Result:
 Valid for one cluster until {until}.
 On any node of the cluster, run this command and enter the token:
 
-  clusterctl qdevice setup {answer["address"]}{port}"""
+  clusterctl arbiter setup {answer["address"]}{port}"""
     return Result(answer, text)
 
 

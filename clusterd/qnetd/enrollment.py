@@ -3,7 +3,7 @@
 All nodes of a cluster share one key. When a node is removed, the others enroll a new key, and its first use revokes the
 previous one. A token lets a new cluster enroll its first key.
 
-`clusterctl qdevice setup` asks for a provisional key, which exists only in memory. Its nodes get votes apart from all
+`clusterctl arbiter setup` asks for a provisional key, which exists only in memory. Its nodes get votes apart from all
 other clusters. Only when that works does the command confirm the key, which uses up the token and revokes older keys.
 """
 

@@ -172,7 +172,7 @@ class Registry:
         certificate, key = await self._sign(cluster, request)
         found = self.clusters.get(cluster) or EnrolledCluster(time.time())
         if present and present != found.key:  # revoked while the request was waiting
-            raise Denied("the cluster's key has just been replaced or revoked", "run: clusterctl qdevice status")
+            raise Denied("the cluster's key has just been replaced or revoked", "run: clusterctl arbiter status")
         if found.key not in ("", key) and not present:
             raise _name_in_use(cluster)
         self.clusters[cluster] = found.with_new_key(key)

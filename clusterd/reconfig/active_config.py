@@ -185,7 +185,7 @@ class ActiveConfig:
         active = self.config.transport.nodes
         if added := nodes_without_identity(text, self.config):
             address = next(iter(active[self.config.me].addresses.values()))
-            reasons = [f"{name} cannot be added this way: run `clusterctl add {address}` on {name}" for name in added]
+            reasons = [f"{name} cannot be added this way: run `clusterctl join {address}` on {name}" for name in added]
             raise ConfigRefused(reasons[0], tuple(reasons))
         nodes: Mapping[NodeId, NodeConfig]
         try:

@@ -441,7 +441,7 @@ class Agreement:
         if reports[self._me].version > version:
             self._log.warning(
                 f"config: this node has version {self.version}, but the cluster uses {version}: "
-                "to activate the newer one, run `clusterctl reload` on this node"
+                "to activate the newer one, run `clusterctl config reload` on this node"
             )
         elif len({reports[n].digest for n in same}) > 1:
             names = ", ".join(self._name_of(n) for n in same)

@@ -1,6 +1,6 @@
 """Keeps corosync.conf in the tree identical to the active configuration.
 
-The two differ after `clusterctl reload`, or if the tree has no copy yet. They also differ if an older version of
+The two differ after `clusterctl config reload`, or if the tree has no copy yet. They also differ if an older version of
 clusterd wrote the file. The same happens if a node requests a change through the tree (tree_requests.py) and fails
 before writing the file. In these cases, the file is written by the lowest-numbered member that has both the active
 configuration and the current store on disk. This member uses compare-and-set to avoid undoing a change that it has not

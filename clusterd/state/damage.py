@@ -340,9 +340,7 @@ def _check_identity(path: Path, copy: bytes | None, config: ClusterConfig) -> It
         advice = "run `clusterctl leave --alone`, then `clusterctl create NAME`: this host keeps its files"
         yield Damage(path, text, None, advice=advice)
     else:
-        advice = (
-            f"run `clusterctl delnode {name}` on another node, then `clusterctl leave --alone` and `add` on this one"
-        )
+        advice = f"run `clusterctl node remove {name}` on another node, then `clusterctl leave --alone` and `join` here"
         yield Damage(path, text, None, advice=advice)
 
 

@@ -52,7 +52,7 @@ DESCRIPTION = """\
 This is clusterd-web. It has no such page. The web interface starts at the address /.
 
 To add a host to this cluster, run this command on one of its nodes, and follow its output:
-  clusterctl join-token
+  clusterctl node invite
 """
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 MAX_HEAD = 16 * 1024

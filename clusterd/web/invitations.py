@@ -19,7 +19,7 @@ class Invitation:
     user:        the user who created it.
     token:       "" after it has expired.
     expires:     Unix time at which the token expires.
-    address:     this node's address for `clusterctl add`, with the port if it is not the default.
+    address:     this node's address for `clusterctl join`, with the port if it is not the default.
     fingerprint: that of this node's certificate.
     join_info:   the string that `clusterctl join-info` prints.
     members:     the ids of the cluster's nodes when the token was created.
@@ -40,7 +40,7 @@ class Invitation:
 
         `echo` is part of the shell, so the token does not appear in the list of processes.
         """
-        return f"echo {self.token} | clusterctl add {self.address} --token-file -"
+        return f"echo {self.token} | clusterctl join {self.address} --token-file -"
 
 
 class Invitations:

@@ -1,6 +1,6 @@
 """Describes the settings of the cluster in words, with their present values.
 
-They are keys of corosync.conf. `clusterctl set` changes them, and also those that are not listed here.
+They are keys of corosync.conf. `clusterctl config set` changes them, and also those that are not listed here.
 """
 
 from __future__ import annotations

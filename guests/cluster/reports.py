@@ -42,7 +42,7 @@ class Trouble(NamedTuple):
     """A problem that a node reports for `clusterctl status`.
 
     severity: error or warning.
-    code:     see docs/problems.md.
+    code:     see docs/reference/problem-codes.md.
     since:    Unix time at which it began. `Host.set_trouble` fills it in.
     guest:    the number of the affected guest. `Host.set_trouble` fills it in.
     """

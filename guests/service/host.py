@@ -212,7 +212,7 @@ def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterat
     """Yield a problem for each guest that stays paused until an administrator intervenes."""
     for vmid, state in states.items():
         if state.state == "undecided":
-            fix = "Bring the missing nodes back. If lost: clusterctl recover, then clusterctl delnode NODE --force"
+            fix = "Bring the missing nodes back. If lost: clusterctl recover, then clusterctl node remove NODE --force"
             text = f"guest {vmid} is paused: only a majority can decide its migration"
             yield Trouble("error", text, fix, code="guest_undecided", guest=vmid)
         elif state.state == "paused" and vmid in disk_failed:

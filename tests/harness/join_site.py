@@ -76,7 +76,7 @@ class JoinSite:
         return [f"{one['time']}: {one['reason']} {one['members']}" for one in verdicts if not one["quorate"]]
 
     def start_join(self, host: NamespaceHost, cut: int | str = 0) -> subprocess.Popen[str]:
-        """Start `clusterctl add` on a host, as `start_command` does."""
+        """Start `clusterctl join` on a host, as `start_command` does."""
         file = self.count.with_name(f"token-{self.token[:8]}")
         if not file.exists():  # another host may be reading it
             file.write_text(self.token)

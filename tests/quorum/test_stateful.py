@@ -280,7 +280,7 @@ class Quorum(RuleBasedStateMachine):
 
     @rule(node=NODES)
     def remove_a_node(self, node: NodeId) -> None:
-        """Remove a node that is down, as `delnode` requires."""
+        """Remove a node that is down, as `node remove` requires."""
         votes = dict(self.world.options.votes)
         if votes.pop(node, None) is not None and node not in self.up and votes:
             self.reconfigure(replace(self.world.options, votes=votes))

@@ -101,9 +101,9 @@ def rejoin(one: Machine, two: Machine) -> None:
 
 def restart_clusterd(one: Machine, two: Machine) -> None:
     """A restart is refused while DLM runs. Without DLM, the node restarts and is not fenced."""
-    assert "dlm_controld does not survive" in two.run("! clusterctl restart")
+    assert "dlm_controld does not survive" in two.run("! clusterctl node restart")
     two.run("umount /mnt/gfs2 && vgchange -an shared && vgchange --lock-stop shared")
-    two.run("lvmlockctl --stop-lockspaces --wait 1 && systemctl stop lvmlockd dlm && clusterctl restart")
+    two.run("lvmlockctl --stop-lockspaces --wait 1 && systemctl stop lvmlockd dlm && clusterctl node restart")
     mount_again(two)
 
 

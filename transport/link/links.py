@@ -559,7 +559,7 @@ class Links:
             del self._peers[node]
 
     def path_rows(self) -> list[PathRow]:
-        """Return all paths as `clusterctl links` shows them, sorted by peer and link."""
+        """Return all paths as `clusterctl link list` shows them, sorted by peer and link."""
         return [
             make_row(node, path, self._local.get(link), active=path in self._peers[node].selected)
             for (node, link), path in sorted(self._paths.items())

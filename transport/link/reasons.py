@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class PathCode(StrEnum):
-    """The kind of trouble on a path. `clusterctl links --json` shows these values, so they never change."""
+    """The kind of trouble on a path. `clusterctl link list --json` shows these values, so they never change."""
 
     SILENT = "silent"
     ONE_WAY = "one_way"  # the peer's packets arrive, but it receives none

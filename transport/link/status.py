@@ -12,7 +12,7 @@ from transport.link.reasons import LOSSY, SINGLE, PathCode, PathReason
 
 @dataclass(frozen=True, slots=True)
 class PathRow:
-    """A path as `clusterctl links` shows it.
+    """A path as `clusterctl link list` shows it.
 
     local, remote: "IP:PORT", or "[IP]:PORT" for IPv6; local is None if this node has no address on the link.
     state:         up, down or disabled.

@@ -143,7 +143,7 @@ def old_arbiter(backup: Backup) -> OldArbiter | None:
         return None
     account = restored_tree.arbiter_account(backup)
     by_hand = account is not None and account.signed_by_hand
-    words = ["clusterctl", "qdevice", "setup", keys["host"], *["--corosync"] * by_hand]
+    words = ["clusterctl", "arbiter", "setup", keys["host"], *["--corosync"] * by_hand]
     if keys.get("port", str(DEFAULT_PORT)) != str(DEFAULT_PORT):
         words += ["--port", keys["port"]]
     if keys.get("algorithm") == "lms":

@@ -40,7 +40,7 @@ def arbiter(facts: NodeFacts) -> Finding:
     if device["state"] == "off":
         return warning(
             "the quorum device has no arbiter, so nobody casts its votes",
-            after_quorum("clusterctl qdevice setup ADDR", facts.status),
+            after_quorum("clusterctl arbiter setup ADDR", facts.status),
         )
     try:
         silent = f"{device['host']} did not respond"

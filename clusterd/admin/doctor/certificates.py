@@ -74,7 +74,7 @@ def _check(client: Client) -> Finding:
 
     found, _ = read_certificates(client)
     if found.authority is None:
-        return warning("there is no certificate authority, so hosts cannot join with clusterctl add", _RENEW)
+        return warning("there is no certificate authority, so hosts cannot join with clusterctl join", _RENEW)
     now = dt.datetime.now(dt.UTC)
     foreign = [
         name

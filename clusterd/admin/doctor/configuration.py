@@ -18,7 +18,7 @@ def file(facts: NodeFacts) -> Finding:
     if facts.no_cluster:
         return problem(
             f"{path} does not exist: this host is not in a cluster",
-            "Run clusterctl create NAME for a new cluster, or clusterctl add ADDR to join an existing one",
+            "Run clusterctl create NAME for a new cluster, or clusterctl join ADDR to join an existing one",
         )
     if facts.damage_hint and facts.file_text is None:
         return problem(f"cannot read {path}", facts.damage_hint)
@@ -44,7 +44,7 @@ def active(facts: NodeFacts) -> Finding:
         return skipped(f"cannot read {facts.options.config}")
     if facts.file_text != facts.active_text:
         version = facts.status["cluster"]["config_version"]
-        advice = "To apply the file, increment its config_version and run `clusterctl reload`"
+        advice = "To apply the file, increment its config_version and run `clusterctl config reload`"
         return warning(
             f"the file differs from the active configuration (version {version})", after_quorum(advice, facts.status)
         )

@@ -129,5 +129,5 @@ def _grant(facts: NodeFacts, capability: str) -> str:
         return "A lab has this right only if root creates it"
     with contextlib.suppress(OSError):
         if "/clusterd.service" in Path(f"/proc/{facts.pid}/cgroup").read_text():
-            return f"Grant {capability} to the unit (for a container, on its host). Then: clusterctl restart"
+            return f"Grant {capability} to the unit (for a container, on its host). Then: clusterctl node restart"
     return f"As root: kill {facts.pid}, then clusterctl start. In a container, its host must grant {capability}"

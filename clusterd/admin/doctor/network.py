@@ -53,7 +53,7 @@ def ports(facts: NodeFacts) -> Finding:
             user = ", ".join(f"{printable(name)} (pid {pid})" for pid, name in owners.items()) or "another program"
             advice = "Stop that program"
             if facts.status is not None and facts.status["quorum"]["quorate"]:
-                advice += f", or run `clusterctl link change {link} --port N`"
+                advice += f", or run `clusterctl link set {link} --port N`"
             return problem(f"link {link}: UDP port {port} of {address} is used by {user}", advice)
         if not inodes and facts.status is not None:
             why = next((p["reason"] for p in facts.links if p["link"] == link and p["state"] == "disabled"), None)

@@ -32,7 +32,7 @@ def old_nodes(facts: NodeFacts) -> Finding | None:
         return None
     text = (
         f"version 0.3 runs on {printable(', '.join(names))}. There, the group of uidgid can still change the whole "
-        "cluster, sessions survive delnode, and backups contain keys"
+        "cluster, sessions survive `node remove`, and backups contain keys"
     )
     return warning(text, "Update clusterd there. To see what is left to do: clusterctl update status")
 

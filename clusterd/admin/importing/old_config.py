@@ -103,7 +103,7 @@ def _warn_about_token(edits: LineEdits, config: ClusterConfig, findings: Finding
     before = (token or conversion.TOKEN_MS) + others * int(values.get("token_coefficient", _COEFFICIENT_MS))
     if after < before and len(config.votes) > 1 and (token or not programs.is_running(programs.PACEMAKER)):
         setting = before - (after - (token or TOKEN_MS))
-        hint = f"to keep that, run clusterctl set totem.token {setting} after the import"
+        hint = f"to keep that, run clusterctl config set totem.token {setting} after the import"
         findings.warn(f"a silent node will be excluded after {after} ms; corosync waits {before} ms", hint)
 
 
@@ -267,7 +267,7 @@ def try_with_corosync(text: bytes) -> None:
             # fixed format
             lines = [line for line in error.output.splitlines() if line.strip() and "exiting with status" not in line]
             reason = "".join(lines[-1:]).rpartition("] ")[2].replace(f"{file.name}:", "line ")
-            hint = "to change an option, run clusterctl set KEY VALUE"
+            hint = "to change an option, run clusterctl config set KEY VALUE"
             raise Conflict(f"corosync would not start: {reason}", hint) from None
 
 

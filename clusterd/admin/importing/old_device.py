@@ -74,7 +74,7 @@ def _describe_repair(config: ClusterConfig, device: DeviceOptions, error: Client
 
 
 def _set_up_hint(device: DeviceOptions) -> str:
-    command = f"clusterctl qdevice setup {device.host} --port {device.port}"
+    command = f"clusterctl arbiter setup {device.host} --port {device.port}"
     return f"run {command}; add --corosync for a corosync-qnetd"
 
 
@@ -115,7 +115,7 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
         return "V" in (own.get("qdevice") or "").split(",")
 
     if not _wait_for_vote(has_vote):
-        return f"{warning} (run clusterctl qdevice status)"
+        return f"{warning} (run clusterctl arbiter status)"
     report(f"the arbiter {config.device.host} votes for this node, with the certificate of corosync-qdevice")
     return None
 
@@ -139,7 +139,7 @@ def check_way_back(client: Client, config: ClusterConfig, text: bytes) -> None:
         usable = not arbiter_enrollment.requires_tls(config.device.host, config.device.port, config.cluster_name)
     if not usable or not programs.is_installed(QDEVICE):
         why = f"corosync-qdevice on this host cannot use the arbiter {config.device.host}, so its vote would be lost"
-        raise Conflict(why, "run clusterctl qdevice remove, and set the device up for corosync after the change")
+        raise Conflict(why, "run clusterctl arbiter remove, and set the device up for corosync after the change")
 
 
 def start_again() -> None:

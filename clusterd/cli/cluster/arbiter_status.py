@@ -1,4 +1,4 @@
-"""Renders the state of the arbiter, for `qdevice status`."""
+"""Renders the state of the arbiter, for `arbiter status`."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ _MAX_ROWS = 15
 ARBITER = 0
 """Stands for the arbiter among the nodes that may fail."""
 _LOST = "permanently lost, run: clusterctl recover"
-_REMOVED = "To use this host again, run `clusterctl leave`, then `clusterctl add`"
+_REMOVED = "To use this host again, run `clusterctl leave`, then `clusterctl join`"
 
 
 @command
@@ -307,7 +307,7 @@ class QuorumReport:
         if listed == 1:
             notes.append("a single node has no failover; high availability requires three nodes, or two and an arbiter")
         elif listed == 2 and not options.device and not options.two_node:
-            more = "to set one up, see clusterctl qdevice setup --help"
+            more = "to set one up, see clusterctl arbiter setup --help"
             notes.append(
                 f"two nodes cannot tolerate a failure; high availability requires three nodes or an arbiter ({more})"
             )

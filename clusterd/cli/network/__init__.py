@@ -1,1 +1,1 @@
-"""Implements `clusterctl check-network`."""
+"""Implements `clusterctl link check`."""

@@ -1,4 +1,4 @@
-"""Renders the result of `check-network`: a table of measurements, then the verdict."""
+"""Renders the result of `link check`: a table of measurements, then the verdict."""
 
 from __future__ import annotations
 

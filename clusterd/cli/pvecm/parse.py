@@ -28,7 +28,7 @@ def find(words: list[str], commands: Sequence[Command] = COMMANDS) -> tuple[Comm
         problem = f"unknown command 'pvecm {words[0]} {words[1]}'" if words[1:] else f"'pvecm {words[0]}' is incomplete"
         raise Failure(f"ERROR: {problem}\n{overview(group)}")
     if (program, words[0]) == ("pvecm", "addnode"):  # run here by Proxmox VE's `pvecm add --use_ssh` on the new host
-        raise Failure("a host cannot be added from a member: run `clusterctl add ADDRESS` on the new host")
+        raise Failure("a host cannot be added from a member: run `clusterctl join ADDRESS` on the new host")
     raise Failure(f"ERROR: unknown command '{program} {words[0]}'\n{overview(commands)}")
 
 

@@ -30,7 +30,7 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
     if odd and not force:
         raise Failure(
             "Clusters with an odd node count are not officially supported!\n"
-            f"`clusterctl qdevice setup {address}` sets up an arbiter that votes only while the number is even."
+            f"`clusterctl arbiter setup {address}` sets up an arbiter that votes only while the number is even."
         )
     arbiter = Arbiter(address, DEFAULT_PORT, "lms" if odd else None, None)
     return run_like_clusterctl(lambda ui: set_up_here(ui, arbiter, yes=odd))

@@ -21,7 +21,7 @@ def status(ui: Terminal) -> None:
         answer = ask(ui.socket_path or SOCKET, "status")
     except NoArbiter as error:
         if shutil.which("clusterd-qnetd") is None:
-            hint = "run this on the arbiter's host, or `clusterctl qdevice status` on a node"
+            hint = "run this on the arbiter's host, or `clusterctl arbiter status` on a node"
             raise NoArbiter("there is no arbiter on this host", hint) from error
         raise
     ui.print_answer(answer, lambda: render(answer))

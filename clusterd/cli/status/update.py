@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 FEATURES = {2: "locks, transactions, appends and mounts"}
 """Store level (cfs/limits.py) -> what needs it."""
-RESTART = "clusterctl restart"
+RESTART = "clusterctl node restart"
 
 
 @command

@@ -153,11 +153,13 @@ class CfgSession(CorosyncSession):
         return response(12, body=struct.pack("=I4x", self._service.node.me))
 
     async def _reload(self, message: bytes) -> bytes:
-        """Do the same as `clusterctl reload`. Fail if somebody has edited the copy that corosync's tools read."""
+        """Do the same as `clusterctl config reload`. Fail if somebody has edited the copy that corosync's tools
+        read.
+        """
         programs, config = self._service.programs, self._service.node.active_config.config
         if await asyncio.to_thread(config_copy.is_edited, config_copy.FILE, config.text, config.config_version):
             text = f"{config_copy.FILE} was edited, but has no effect: edit {CONFIG_FILE} instead"
-            text += ", or run `clusterctl add ADDR` on a host that is to be added"
+            text += ", or run `clusterctl join ADDR` on a host that is to be added"
             programs.log.error(f"config: reload for {self.client.name} failed: {text}")
             return response(14, CsError.INVALID_PARAM)
         try:

@@ -94,9 +94,9 @@ class Votequorum(VerdictService):
         await self.programs.handlers.admin.set_expected(votes)
 
     async def set_votes(self, node: NodeId, votes: int) -> None:
-        """Do the same as `clusterctl set-votes`: change the configuration of all nodes. Raises ClusterError."""
+        """Do the same as `clusterctl node set`: change the configuration of all nodes. Raises ClusterError."""
         if abs(votes - self.programs.node.active_config.config.votes[node]) > MAX_VOTE_CHANGE:
-            raise BadArgument(f"the votes can change by at most {MAX_VOTE_CHANGE} at once: use `clusterctl set-votes`")
+            raise BadArgument(f"the votes can change by at most {MAX_VOTE_CHANGE} at once: use `clusterctl node set`")
         await self.programs.change_votes(node, votes)
 
 

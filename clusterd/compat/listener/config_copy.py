@@ -19,6 +19,7 @@ from transport.core import Log
 from transport.io.files import read_if_present, write_durably
 
 FILE = Path("/etc/corosync/corosync.conf")
+# Existing copies are recognized by this text, so it keeps the command words of version 0.3.
 _NOTICE = (
     b"# clusterd overwrites this file. To change the configuration, run `clusterctl set` or `clusterctl reload`.\n"
 )

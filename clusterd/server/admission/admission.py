@@ -259,7 +259,7 @@ class Admission:
         elif self._cluster.objections(amend.next_version(text, partial(device_section.step_towards, votes=0))):
             raise Refused(
                 "the nodes need the vote of the quorum device, so no node can join: start the missing nodes, or remove "
-                "them with `clusterctl delnode`"
+                "them with `clusterctl node remove`"
             )
 
     def _check_turn(self, name: str) -> None:
@@ -361,14 +361,14 @@ class Admission:
         else:
             entry = state.get(JOIN_PASSWORD)
             if entry is None:
-                raise NotAdmitted("this cluster has no password: run `clusterctl join-token` on one of its nodes")
+                raise NotAdmitted("this cluster has no password: run `clusterctl node invite` on one of its nodes")
             self._check_quorum()
             if await self._password.verify(address, name, bytes(entry.data), secret, code):
                 return None
             wrong = "wrong password: use the cluster's password (set by `clusterctl password`), not root's"
             wrong = WRONG_CODE if code else wrong
         raise NotAdmitted(
-            f"{wrong}. Run `clusterctl join-token` on a member to create a new token"
+            f"{wrong}. Run `clusterctl node invite` on a member to create a new token"
             if tokens.is_token(secret)
             else wrong
         )

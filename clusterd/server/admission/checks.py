@@ -87,7 +87,9 @@ def check_host(
         )
     if config.quorum.two_node:
         text = "the cluster is configured for two nodes (two_node)"
-        problems.append(Problem(f"{text}: run `clusterctl set quorum.two_node --unset` on one of its nodes first"))
+        problems.append(
+            Problem(f"{text}: run `clusterctl config set quorum.two_node --unset` on one of its nodes first")
+        )
     if config.quorum.device_address and host.level < DEVICE_LEVEL:
         text = f"{host.name} runs clusterd {host.version}, which does not support the cluster's quorum device"
         problems.append(Problem(f"{text}: update it first"))
@@ -104,7 +106,7 @@ def _identity(host: JoiningHost, nodes: Sequence[NodeConfig], online: Collection
                 problems.append(Problem(f"the name {node.name} belongs to an online node: rename this host"))
             else:
                 text = f"the name {node.name} belongs to an offline node. To replace that node"
-                problems.append(Problem(f"{text}, remove it first: clusterctl delnode {node.name}"))
+                problems.append(Problem(f"{text}, remove it first: clusterctl node remove {node.name}"))
         if node.id == host.nodeid:
             problems.append(Problem(f"node id {node.id} belongs to {node.name}: omit --nodeid"))
         if host.identity and node.identity == host.identity:

@@ -17,7 +17,7 @@ from clusterd.server.admission.password_check import NotAdmitted, PasswordCheck
 
 JOIN_TIME = 300.0
 """Seconds from the first request of a join to its last one."""
-_USE_TOKEN = "use a one-time token (run `clusterctl join-token` on one of its nodes)"
+_USE_TOKEN = "use a one-time token (run `clusterctl node invite` on one of its nodes)"
 
 
 class JoinPassword:

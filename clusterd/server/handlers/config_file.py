@@ -1,7 +1,8 @@
 """Changes corosync.conf in the tree together with the cluster's active configuration.
 
 A write to the file is a request to change the configuration (clusterd/reconfig/tree_requests.py). First, all members
-check and activate the new text, as with `clusterctl reload`. Then the tree is changed as requested, and the client
+check and activate the new text, as with `clusterctl config reload`. Then the tree is changed as requested, and the
+client
 receives a response. A refused request changes nothing on any node. Changes to other files go straight to the store.
 """
 

@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is cut off from cluster {{ $labels.cluster }} and may not act"
           description: >-
-            The others continue without it. Check its network: run `clusterctl links` and `clusterctl doctor` on
+            The others continue without it. Check its network: run `clusterctl link list` and `clusterctl doctor` on
             {{ $labels.instance }}.
 
       - alert: ClusterdFilesReadOnly
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no connection to the arbiter"
           description: >-
-            Its vote is missing if a node fails now. Run `clusterctl qdevice status`. It prints the reason. Check the
+            Its vote is missing if a node fails now. Run `clusterctl arbiter status`. It prints the reason. Check the
             service `clusterd-qnetd` on the arbiter's host.
 
       - alert: ClusterdLinkDown
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} is down between some nodes"
           description: >-
-            The nodes use another link, so nothing has stopped, but there is one network less. Run `clusterctl links`,
+            The nodes use another link, so nothing has stopped, but there is one network less. Run `clusterctl link list`,
             then check the cables, switches and firewalls of this network.
 
       - alert: ClusterdLinkSlow
@@ -97,7 +97,7 @@ groups:
           summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} takes {{ $value | humanizeDuration }}"
           description: >-
             A cluster needs less than 5 ms. Backups or storage traffic may fill this network: run
-            `clusterctl check-network`, and prefer another link, or move that traffic.
+            `clusterctl link check`, and prefer another link, or move that traffic.
 
       - alert: ClusterdPacketsLost
         expr: max by (cluster, link) (clusterd_link_loss_ratio) > 0.02
@@ -106,7 +106,7 @@ groups:
         annotations:
           summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} loses {{ $value | humanizePercentage }}"
           description: >-
-            Run `clusterctl check-network` to see between which nodes. Check the cable and port of the node that they
+            Run `clusterctl link check` to see between which nodes. Check the cable and port of the node that they
             have in common.
 
       - alert: ClusterdRestarts

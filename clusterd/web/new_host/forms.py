@@ -29,7 +29,7 @@ class Invitation(NamedTuple):
 
 
 def find_invitation(text: str) -> Invitation:
-    """Find the member and the token in a copied text, such as the output of `clusterctl join-token`."""
+    """Find the member and the token in a copied text, such as the output of `clusterctl node invite`."""
     words = [word.strip("'\"`") for word in text.split()]
     token = next((word.upper() for word in words if tokens.is_token(word.upper())), "")
     others = [word for word in words if word.upper() != token]
@@ -76,7 +76,7 @@ def read_join(form: Mapping[str, str]) -> Join:
     if not member:
         raise UsageError("the address of a member is missing", "select the cluster, or enter an address")
     if not secret:
-        raise UsageError("the token is missing", "enter one from `clusterctl join-token`, or the cluster's password")
+        raise UsageError("the token is missing", "enter one from `clusterctl node invite`, or the cluster's password")
     fields = {
         "member": member,
         "secret": secret,

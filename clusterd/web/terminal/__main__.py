@@ -78,7 +78,7 @@ def record_start(path: str, opening: Opening) -> str:
     with Client(path, name="clusterd-terminal", credential=opening.credential, origin=opening.address) as client:
         if not client.status()["cluster"].get("terminal"):
             raise Denied(
-                "Terminals in the web interface are off.", "To turn them on, run: clusterctl set web.terminal on"
+                "Terminals in the web interface are off.", "To turn them on, run: clusterctl config set web.terminal on"
             )
         user = client.connect().user
         if "write" not in client.connect().may:

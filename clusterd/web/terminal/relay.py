@@ -35,7 +35,7 @@ SOCKET = "/run/clusterd-terminal.sock"
 MAX_MESSAGE = 64 * 1024
 """Maximum number of bytes in a message from a browser, as in clusterd/web/terminal/messages.py."""
 LAST_SECONDS = 4.0
-"""Seconds for which a terminal outlasts its session, so that `clusterctl delnode` can finish in it."""
+"""Seconds for which a terminal outlasts its session, so that `clusterctl node remove` can finish in it."""
 UNCHECKED_SECONDS = 60.0
 """Seconds for which a terminal stays open while the daemon does not answer, so that it can be restarted there."""
 _CONNECT_TIMEOUT = 10.0

@@ -196,7 +196,7 @@ def test_the_command_for_the_arbiter_has_its_old_options(keys: str, nodes: set[b
     config = f"quorum {{\ndevice {{\nnet {{\nhost: pi\n{keys}}}\n}}\n}}\n".encode()
     key = file(PATH, 2, replace(credentials(), nodes=frozenset(nodes)).encode())
     found = new_host.old_arbiter(replace(BACKUP, config=config, files={PATH: key}))
-    assert found is not None and found.command == f"clusterctl qdevice setup pi{options}"
+    assert found is not None and found.command == f"clusterctl arbiter setup pi{options}"
 
 
 def test_the_check_finds_a_busy_port_and_a_full_disk(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:

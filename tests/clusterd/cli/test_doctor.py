@@ -143,11 +143,11 @@ def test_invalid_configuration(tmp_path: Path):
 
 
 def test_file_differs_from_active_configuration(tmp_path: Path):
-    """A warning appears if the file was edited, but `clusterctl reload` was forgotten."""
+    """A warning appears if the file was edited, but `clusterctl config reload` was forgotten."""
     assert configuration.active(patient(tmp_path)).state == "ok"
     found = configuration.active(patient(tmp_path, active_text=CONFIG + "# before\n"))
     assert found.state == "warning"
-    assert "clusterctl reload" in found.advice
+    assert "clusterctl config reload" in found.advice
 
 
 def test_keys_do_not_match_configuration(tmp_path: Path):

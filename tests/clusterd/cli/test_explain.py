@@ -90,7 +90,7 @@ def test_removed_node_is_not_told_to_recover(ctl: Ctl, node: ServedNode):
     assert ctl("explain", "quorum").out.splitlines() == [
         "Not quorate: 2 of 3 votes needed, 1 present.",
         "n2 removed this node from the cluster, which continues without it.",
-        "To use this host again, run `clusterctl leave`, then `clusterctl add`",
+        "To use this host again, run `clusterctl leave`, then `clusterctl join`",
     ]
 
 

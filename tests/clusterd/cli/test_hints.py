@@ -19,6 +19,7 @@ from tests.clusterd.fake import FakeBackend
     "hint, adapted",
     [
         ("on n3: clusterctl start", "clusterctl --lab x lab start n3"),
+        ("on n3: clusterctl node restart", "clusterctl --lab x lab stop n3 && clusterctl --lab x lab start n3"),
         ("on n3: clusterctl restart", "clusterctl --lab x lab stop n3 && clusterctl --lab x lab start n3"),
         ("on n3: clusterctl doctor", "clusterctl --lab x --node n3 doctor"),
         ("run `clusterctl guest take 1 --from n2`", "run `clusterctl --lab x --node 1 guest take 1 --from n2`"),

@@ -133,7 +133,7 @@ def test_a_link_that_exists_in_another_form_is_not_added(ctl: Ctl, node: ServedN
     """The error names the command that changes the link."""
     run = ctl("link", "add", "1", "n2=127.77.1.2", "n3=127.77.1.3", *other.split())
     assert (run.status, node.backend.config) == (2, CONFIG)
-    assert "link 1 already exists with other" in run.err and "clusterctl link change 1" in run.err
+    assert "link 1 already exists with other" in run.err and "clusterctl link set 1" in run.err
 
 
 def test_absence_of_a_node_is_reported_only_with_quorum(ctl: Ctl, node: ServedNode) -> None:

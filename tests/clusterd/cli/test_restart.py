@@ -1,4 +1,4 @@
-"""`clusterctl restart` waits until the other nodes keep quorum without this one."""
+"""`clusterctl node restart` waits until the other nodes keep quorum without this one."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ def test_a_cluster_without_a_spare_node_is_updated_nevertheless() -> None:
     found = UpdateReport(status, QuorumOptions(votes={1: 1, 2: 1}), running, "2")
     assert found.answer()["next"]["quorate_without"] is False
     assert lines(found)[-2:] == [
-        "Next: on n2, install clusterd 2, then run: clusterctl restart",
+        "Next: on n2, install clusterd 2, then run: clusterctl node restart",
         "The cluster has no node to spare: it has no quorum while n2 restarts.",
     ]
 
@@ -94,7 +94,7 @@ def test_an_installed_version_needs_a_restart() -> None:
     found = report({1: "1", 2: "1", 3: "1"}, online={1, 2, 3}, installed="2")
     assert lines(found) == [
         "Not updated to 2 yet: n1, n2 and n3.",
-        "Next: on n1, run: clusterctl restart",
+        "Next: on n1, run: clusterctl node restart",
     ]
 
 

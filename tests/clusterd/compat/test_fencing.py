@@ -81,7 +81,7 @@ async def test_a_configured_timeout_is_kept() -> None:
     status = host.backend.views.status()
     assert host.times == ("1000", None)
     assert status["cluster"]["fencing"] == ["Pacemaker"]
-    assert [one["fix"] for one in status["problems"]] == ["clusterctl set totem.token 3000"]
+    assert [one["fix"] for one in status["problems"]] == ["clusterctl config set totem.token 3000"]
     host.fencing.on_leave(FENCER)
 
 

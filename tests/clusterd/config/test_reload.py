@@ -57,7 +57,7 @@ def test_a_name_with_a_comment_is_corrected_by_a_command_that_works():
     """The shell must not take part of the name for a comment."""
     before, after = three().replace("name: n2", "name: n2 # second"), three()
     (reason,) = renamed_nodes(config_of(before).transport.nodes, config_of(after).transport.nodes)
-    assert reason.endswith("run `clusterctl rename --node 'n2 # second' n2`")
+    assert reason.endswith("run `clusterctl node rename 'n2 # second' n2`")
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_a_cluster_with_an_arbiter_is_not_renamed():
     before = three("quorum {\n device {\n model: net\n net {\n host: pi\n }\n }\n}\n")
     after = before.replace("cluster_name: lab", "cluster_name: other")
     (reason,) = renamed_cluster(config_of(before), config_of(after))
-    assert reason.startswith("the arbiter pi knows this cluster as lab: run `clusterctl qdevice remove`")
+    assert reason.startswith("the arbiter pi knows this cluster as lab: run `clusterctl arbiter remove`")
     without = three().replace("cluster_name: lab", "cluster_name: other")
     assert renamed_cluster(config_of(before), config_of(without)) == []
 

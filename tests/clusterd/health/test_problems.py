@@ -74,9 +74,9 @@ def test_settings_that_need_a_restart():
     reports = {node: NodeReport(restart=("system.sched_rr: yes -> no",)) for node in (1, 2)} | {3: NodeReport()}
     (found,) = problems.restart_problems(reports, name)
     assert found["text"] == "n1 and n2 must restart to apply: system.sched_rr: yes -> no"
-    assert found["fix"] == "on one node at a time: clusterctl restart"
+    assert found["fix"] == "on one node at a time: clusterctl node restart"
     (found,) = problems.restart_problems({1: NodeReport(), 2: reports[2]}, name)
-    assert (found["node"], found["fix"]) == (2, "on n2: clusterctl restart")
+    assert (found["node"], found["fix"]) == (2, "on n2: clusterctl node restart")
 
 
 def test_short_token_with_programs_that_fence():
@@ -87,7 +87,7 @@ def test_short_token_with_programs_that_fence():
     assert found["text"] == (
         "Pacemaker and sbd on n2 and n3 may fence healthy nodes: a silent node is excluded after 1 s"
     )
-    assert found["fix"] == "clusterctl set totem.token 3000"
+    assert found["fix"] == "clusterctl config set totem.token 3000"
     assert problems.fencing_problem(reports, 3.0, name) is None
     assert problems.fencing_problem({1: NodeReport()}, 0.6, name) is None
 

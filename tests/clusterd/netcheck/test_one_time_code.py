@@ -1,4 +1,4 @@
-"""Codes, links and ports on the command line of `clusterctl check-network`."""
+"""Codes, links and ports on the command line of `clusterctl link check`."""
 
 from __future__ import annotations
 

@@ -172,7 +172,7 @@ def test_a_cluster_with_an_arbiter_cannot_be_renamed() -> None:
     """The arbiter would refuse the nodes at their next connection, whoever proposed the change."""
     node = together(2).hosts[1].node
     text = config_text(2, version=2, extra=device_section()).replace(b"cluster_name: ", b"cluster_name: other")
-    with pytest.raises(ConfigRefused, match="run `clusterctl qdevice remove`"):
+    with pytest.raises(ConfigRefused, match="run `clusterctl arbiter remove`"):
         node.agreement.propose(ChangeKind.CONFIG, text)
     assert node.agreement.find_objections(ChangeKind.CONFIG, config_text(2, version=2, extra=device_section())) == []
 

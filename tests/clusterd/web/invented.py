@@ -107,7 +107,7 @@ class InventedCluster(FakeBackend):
                     "links",
                     None,
                     f"link 1 between hp1 and hp{self.count} is down: no response",
-                    "clusterctl check-network",
+                    "clusterctl link check",
                     code="link_down",
                     since=1e9,
                 )

@@ -80,7 +80,7 @@ def test_an_arbiter_that_refuses_the_node_is_shown_with_its_fix(node: ServedNode
     status = node.backend.status
     monkeypatch.setattr(node.backend, "status", lambda: {**status(), "qdevice": DEVICE})
     text = Browser(node.path).get("/nodes").text
-    assert "clusterctl qdevice setup 192.0.2.9" in text and "it does not know this cluster" in text
+    assert "clusterctl arbiter setup 192.0.2.9" in text and "it does not know this cluster" in text
     assert "not for this part of the cluster" in Browser(node.path).get("/").text
 
 
@@ -108,4 +108,4 @@ def test_the_dialog_has_the_settings_of_the_present_arbiter(node: ServedNode, mo
     status = node.backend.status
     monkeypatch.setattr(node.backend, "status", lambda: {**status(), "qdevice": {**DEVICE, "algorithm": "lms"}})
     text = Browser(node.path).get("/change/arbiter").text
-    assert "clusterctl qdevice setup 192.0.2.9 --algorithm lms<" in text
+    assert "clusterctl arbiter setup 192.0.2.9 --algorithm lms<" in text

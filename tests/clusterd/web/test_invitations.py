@@ -17,7 +17,7 @@ from clusterd.web.new_host.forms import find_invitation
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers
 
-COMMAND = re.compile(r"echo (\S+) \| clusterctl add 127\.77\.0\.1 --token-file -")
+COMMAND = re.compile(r"echo (\S+) \| clusterctl join 127\.77\.0\.1 --token-file -")
 
 
 @pytest.fixture

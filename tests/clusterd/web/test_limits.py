@@ -112,7 +112,7 @@ async def test_people_get_a_description(port: int, path: bytes, status: bytes):
     """A browser shows what the service is for. The text contains no version."""
     answer = await exchange(port, b"GET %s HTTP/1.1\r\nHost: a\r\n\r\n" % path)
     assert answer.startswith(b"HTTP/1.1 " + status)
-    assert b"This is clusterd-web" in answer and b"clusterctl join-token" in answer
+    assert b"This is clusterd-web" in answer and b"clusterctl node invite" in answer
     assert __version__.encode() not in answer
 
 

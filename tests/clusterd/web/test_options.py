@@ -41,16 +41,17 @@ def test_the_shown_value_is_one_that_can_be_chosen():
 
 
 def test_every_setting_is_a_known_key():
-    """`clusterctl set` accepts each of them."""
+    """`clusterctl config set` accepts each of them."""
     convert = ROOT.find("config set").arguments[0].type.parse
     assert [convert(one.key) for one in SETTINGS] == [one.key for one in SETTINGS]
 
 
 def test_a_setting_is_changed_with_a_command(node: ServedNode):
     page = Browser(node.path).get("/change/setting?KEY=totem.confirm").text
-    assert "clusterctl set totem.confirm 60" in page
+    assert "clusterctl config set totem.confirm 60" in page
     assert (
-        "clusterctl set totem.confirm --unset" in Browser(node.path).get("/change/reset-setting?KEY=totem.confirm").text
+        "clusterctl config set totem.confirm --unset"
+        in Browser(node.path).get("/change/reset-setting?KEY=totem.confirm").text
     )
 
 

@@ -168,7 +168,7 @@ def test_the_code_reaches_the_command_only_on_its_standard_input(site: SetupSite
 def test_r079_a_joining_host_can_choose_its_links(site: SetupSite):
     form = {"invitation": JOIN_TOKEN, "link 10.0.0.2": "0", "link 10.1.0.2": "1"}
     checks = site.browser.post("/join", data=form).text
-    assert "clusterctl add 10.0.0.1 --link0 10.0.0.2 --link1 10.1.0.2" in checks
+    assert "clusterctl join 10.0.0.1 --link0 10.0.0.2 --link1 10.1.0.2" in checks
 
 
 def test_the_creator_of_a_cluster_is_logged_in(site: SetupSite):
@@ -183,12 +183,12 @@ JOIN_TOKEN = f"""{TOKEN}
 Valid for one host until 16:30.
 On that host, run this command and enter the token:
 
-  clusterctl add 10.0.0.1
+  clusterctl join 10.0.0.1
 """
 JOIN_INFO = f"""{INFO}
 
-On the new host, run `clusterctl add` with this string. The command asks for the
-cluster's password or a one-time token, which `clusterctl join-token` creates.
+On the new host, run `clusterctl join` with this string. The command asks for the
+cluster's password or a one-time token, which `clusterctl node invite` creates.
 
 Address:      10.0.0.1
 """
@@ -200,7 +200,7 @@ Address:      10.0.0.1
         (JOIN_TOKEN, ("10.0.0.1", TOKEN)),
         (JOIN_INFO, (INFO, "")),
         (f"{TOKEN}\n\n  clusterctl join 10.0.0.1", ("10.0.0.1", TOKEN)),
-        (f"echo {TOKEN} | clusterctl add 10.0.0.1:8009 --token-file -", ("10.0.0.1:8009", TOKEN)),
+        (f"echo {TOKEN} | clusterctl join 10.0.0.1:8009 --token-file -", ("10.0.0.1:8009", TOKEN)),
         (f"{INFO}\n{TOKEN}", (INFO, TOKEN)),
         (f"{INFO[:70]}\n{INFO[70:]}", (INFO, "")),
         (f" {TOKEN.lower()} ", ("", TOKEN)),

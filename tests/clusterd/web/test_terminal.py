@@ -170,7 +170,7 @@ def test_not_even_a_node_can_name_another_address(node: ServedNode, login: FakeT
 
 
 def test_the_nodes_page_leads_to_a_terminal(node: ServedNode):
-    assert "clusterctl set web.terminal on" in Browser(node.path).get("/nodes/n1").text
+    assert "clusterctl config set web.terminal on" in Browser(node.path).get("/nodes/n1").text
     node.backend.terminal = True
     assert f'href="{HERE}"' in Browser(node.path).get("/nodes/n1").text
     assert "erminal" not in Browser(node.path, "anna").get("/nodes/n1").text

@@ -78,7 +78,7 @@ def writable(host: NamespaceHost) -> bool:
 
 @pytest.mark.system
 def test_r183_one_of_two_nodes_goes_on(site: ArbiterSite) -> None:
-    """After `qdevice setup`, which ends with "Done" (206), either node can fail and the other stays writable. The
+    """After `arbiter setup`, which ends with "Done" (206), either node can fail and the other stays writable. The
     first node does not continue with old files (V17)."""
     output = site.set_up()
     assert re.findall(r"^Done\.", output, re.MULTILINE) == ["Done."]
@@ -202,7 +202,7 @@ def test_an_interrupted_setup_leaves_both_sides_as_they_were(site: ArbiterSite, 
     """hp2 lets the check through, but never gets a vote, because its daemon cannot connect afterwards."""
     token, stored = site.invite(), "cd /var/lib/clusterd-qnetd; find clusters records -type f; cksum tokens"
     before = site.pi.run_line(stored).stdout
-    setup = f"clusterctl qdevice setup {site.pi.address()} --token-file /run/token"
+    setup = f"clusterctl arbiter setup {site.pi.address()} --token-file /run/token"
     site.one.run_line(f"mkfifo /run/token; env --default-signal {setup} >/run/out 2>&1 & echo $! >/run/pid")
     wait_until(lambda: "can be reached" in site.one.run_line("cat /run/out").stdout, timeout=30)
     site.two.run_line(f"ip route add prohibit {site.pi.address()}/32")

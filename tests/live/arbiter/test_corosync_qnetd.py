@@ -26,14 +26,14 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NamespaceHost]]:
-    """Yield two nodes with a corosync-qnetd, set up with the commands that `qdevice setup --corosync` prints."""
+    """Yield two nodes with a corosync-qnetd, set up with the commands that `arbiter setup --corosync` prints."""
     place = tmp_path_factory.mktemp("qnetd")
     with hosts(place, ["hp1", "hp2", "qnetd"]) as (one, two, arbiter):
         authority = start_qnetd(arbiter)
         create_cluster("office", [one, two])
         keys = place / "keys"
         keys.mkdir()
-        setup = f"cd {keys} && clusterctl qdevice setup {arbiter.address()} --corosync"
+        setup = f"cd {keys} && clusterctl arbiter setup {arbiter.address()} --corosync"
         assert f"scp qdevice-office.crq root@{arbiter.address()}:/tmp/" in one.run_line(setup).stdout
         authority.sign(keys / "qdevice-office.crq", keys / "cluster-office.crt", "office")
         files = authority.certificate, "cluster-office.crt", "qdevice-office.key"

@@ -50,7 +50,9 @@ class Output:
 def test_settings_cannot_be_changed_on_one_node(site: list[NamespaceHost]) -> None:
     refused = site[0].run("corosync-cmapctl", "-s", "totem.token", "u32", "4000", check=False)
     assert (refused.returncode, refused.stderr) == (1, "Failed to set key totem.token. Error CS_ERR_ACCESS\n")
-    assert "run `clusterctl set totem.token VALUE`" in site[0].run("cat", "/var/lib/clusterd/clusterd.log").stdout
+    assert (
+        "run `clusterctl config set totem.token VALUE`" in site[0].run("cat", "/var/lib/clusterd/clusterd.log").stdout
+    )
 
 
 def test_programs_keep_keys_of_their_own(site: list[NamespaceHost]) -> None:

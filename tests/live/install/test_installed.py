@@ -274,7 +274,7 @@ def test_r172_a_terminal_on_another_node(package: Path, tmp_path: Path) -> None:
             join_cluster(two, one)
             two.run_line("useradd --no-create-home --shell /bin/sh anna && echo anna:secret-7 | chpasswd")
             open_terminal = f"{PROGRAM}/bin/python", "-c", TERMINAL
-            assert "clusterctl set web.terminal on" in one.run(*open_terminal).stdout
+            assert "clusterctl config set web.terminal on" in one.run(*open_terminal).stdout
             one.run(CTL, "set", "web.terminal", "on")
             screen = one.run(*open_terminal).stdout
             assert "hp2\n" in screen.replace("\r", "") and "NoNewPrivs:\t0" in screen, screen

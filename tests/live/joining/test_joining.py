@@ -50,7 +50,7 @@ def test_r054_a_joining_host_gets_the_clusters_tree_and_keeps_its_own(two: list[
     two_.run_line("rm /etc/pve/qemu-server/100.conf")
     two_.run_line(f"echo '{one.address()} one.example' >> /etc/hosts")
     run_interactively(two_, "pvecm add one.example --link0 two", KNOWN)
-    assert "is already a member of cluster first" in two_.run_line("clusterctl add one.example").stdout
+    assert "is already a member of cluster first" in two_.run_line("clusterctl join one.example").stdout
     assert two_.run_line("cat /etc/pve/storage.cfg").stdout == "dir: shared\n"
     text = two_.run_line("cat /etc/pve/corosync.conf").stdout
     assert re.findall(r"ring0_addr: (\S+)", text) == [one.address(), two_.address()]  # requirement 155
@@ -80,7 +80,7 @@ def test_a_former_node_that_is_listed_again_gets_the_clusters_tree(two: list[Nam
     text = text.replace(f"config_version: {version}", f"config_version: {version + 1}")
     text = text.replace("nodelist {\n", f"nodelist {{\n{listed}")
     one.run("tee", "/etc/clusterd/corosync.conf", stdin=text)
-    one.run_line("clusterctl reload")
+    one.run_line("clusterctl config reload")
     two_.control_service("stop")
     two_.run("tee", "/etc/clusterd/corosync.conf", stdin=text)
     key = Path(f"/proc/{one.pid}/root/etc/clusterd/authkey").read_bytes()
@@ -104,13 +104,13 @@ def test_a_removed_host_must_leave_before_it_joins_again(two: list[NamespaceHost
     one, two_ = two
 
     def add() -> tuple[int, str]:
-        token = one.run_line("clusterctl join-token").stdout.split()[0]
+        token = one.run_line("clusterctl node invite").stdout.split()[0]
         done = two_.ctl("add", one.address(), "--token-file", "-", check=False, stdin=token)
         return done.returncode, done.stderr
 
     assert add() == (0, "")
     assert add() == (0, "")  # it is already a node
-    one.run_line("clusterctl delnode two --leave --yes")
+    one.run_line("clusterctl node remove two --leave --yes")
     wait_until(lambda: add()[0] == 3)  # its daemon has exited, so this host does not know why
     two_.run_line("clusterctl start")
     wait_until(lambda: add()[0] == 6)

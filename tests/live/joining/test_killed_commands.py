@@ -1,4 +1,4 @@
-"""`create`, `leave` and `delnode` can be run again after being killed at any step.
+"""`create`, `leave` and `node remove` can be run again after being killed at any step.
 
 The tests of `add` are in test_killed_joins.py.
 """
@@ -106,7 +106,9 @@ def test_a_killed_leave_is_completed_by_the_next_command(site: JoinSite) -> None
 
 
 def test_a_killed_delnode_can_be_repeated(site: JoinSite) -> None:
-    """After being killed, `delnode` can be run again: it removes the node, or reports that it is already removed."""
+    """After being killed, `node remove` can be run again: it removes the node, or reports that it is already
+    removed.
+    """
     host, step = site.host, 0
     for step in range(1, 1000):
         site.join(host)

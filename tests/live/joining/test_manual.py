@@ -219,7 +219,7 @@ def test_add_a_redundant_link(five: list[NamespaceHost]) -> None:
     )
     ring = four[2].run_line("pvecm status | grep Ring").stdout
     four[2].unplug(1)
-    wait_until(lambda: "down" in four[2].run_line("clusterctl links").stdout)
+    wait_until(lambda: "down" in four[2].run_line("clusterctl link list").stdout)
     assert member_names(four[2]) == ["hp1", "hp2", "hp3", "hp4"]
     assert "Quorate: Yes\n" in pvecm_status(four[2])
     assert (four[2].run_line("pvecm status | grep Ring").stdout, daemon_pid(four[2])) == (ring, before)

@@ -40,7 +40,7 @@ def test_repeated_commands_change_nothing(tmp_path: Path) -> None:
             run_twice(host, HOST["add"].format(member=one.address(), token=tmp_path / "token"))
         assert "already" in one.ctl(*HOST["create"].split()).stdout  # now that the cluster has several nodes
         refused = one.ctl(*HOST["create"].split(), "--link0", "10.100.0.9", check=False)
-        assert (refused.returncode, "clusterctl set-address n1" in refused.stderr) == (6, True)
+        assert (refused.returncode, "clusterctl node set n1 --address" in refused.stderr) == (6, True)
 
         run_twice(one, "link add 1 --network 10.101.0.0/24")
         run_twice(two, CLUSTER["rename"])

@@ -1,4 +1,4 @@
-"""`check-network` finds a firewall, a lossy link and a small MTU with real kernels (root only)."""
+"""`link check` finds a firewall, a lossy link and a small MTU with real kernels (root only)."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def add_drop_rule(name: str, chain: str, rule: str) -> None:
 
 @contextmanager
 def run_listener(name: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[str]]]:
-    """Run `check-network --listen` in a namespace. Yield its code and the process."""
+    """Run `link check --listen` in a namespace. Yield its code and the process."""
     command = ["ip", "netns", "exec", name, *CLUSTERCTL, "check-network", "--listen", "--json", *options]
     listener = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT, env=HERE)
     try:

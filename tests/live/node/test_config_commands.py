@@ -85,4 +85,7 @@ def test_a_waiting_command_reports_a_rollback(changed: Cluster) -> None:
         wait_until(lambda: changed.status(2)["cluster"].get("trial"), "a trial")
         assert changed.ctl(2, "undo")[0] == 0
         code, answer, _ = waiting.result()
-    assert (code, answer["error"]["message"]) == (1, "the change was rolled back on all nodes by `clusterctl undo`")
+    assert (code, answer["error"]["message"]) == (
+        1,
+        "the change was rolled back on all nodes by `clusterctl config undo`",
+    )

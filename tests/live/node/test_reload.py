@@ -1,4 +1,4 @@
-"""Changes to a running cluster's configuration and node list with SIGHUP and `clusterctl reload`."""
+"""Changes to a running cluster's configuration and node list with SIGHUP and `clusterctl config reload`."""
 
 from __future__ import annotations
 

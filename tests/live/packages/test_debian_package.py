@@ -236,7 +236,7 @@ def test_the_arbiters_package(packages: Path, tmp_path: Path) -> None:
     (tmp_path / "hosts").mkdir()
     with hosts(tmp_path / "hosts", ["pi"]) as (made,), boot_systemd(made, packages) as host:
         host.run(*APT, "/srv/arbiter.deb", timeout=120)
-        assert "clusterctl qdevice setup 10.100.0.1" in host.run("clusterd-qnetd", "invite").stdout
+        assert "clusterctl arbiter setup 10.100.0.1" in host.run("clusterd-qnetd", "invite").stdout
         refused = host.run("setpriv", "--reuid=65534", "--clear-groups", "clusterd-qnetd", "invite", check=False)
         assert (refused.returncode, "only root" in refused.stderr) == (8, True)
         assert "install clusterd" in host.run("clusterctl", "status", check=False).stderr

@@ -25,7 +25,7 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NamespaceHo
 
 
 def add(host: NamespaceHost, member: NamespaceHost) -> None:
-    token = member.run_line("clusterctl join-token").stdout.split()[0]
+    token = member.run_line("clusterctl node invite").stdout.split()[0]
     host.ctl("add", member.address(), "--token-file", "-", stdin=token)
 
 

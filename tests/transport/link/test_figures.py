@@ -92,7 +92,9 @@ def test_no_ping_is_skipped_after_a_loss() -> None:
 
 
 def test_rows_show_addresses_and_counters() -> None:
-    """The rows of the paths are sorted and contain addresses and traffic counters, as `clusterctl links` shows them."""
+    """The rows of the paths are sorted and contain addresses and traffic counters, as `clusterctl link list`
+    shows them.
+    """
     net = up_net(nodes=3, links=2)
     rows = net.links[2].path_rows()
     assert [(r.peer, r.link) for r in rows] == [(1, 0), (1, 1), (3, 0), (3, 1)]

@@ -1,7 +1,7 @@
 """Decides which keys programs may set or delete.
 
 Corosync lets programs change its settings on one node until it restarts. Here, the configuration is always the same on
-all nodes, so those keys are read-only. `clusterctl set` changes them everywhere.
+all nodes, so those keys are read-only. `clusterctl config set` changes them everywhere.
 """
 
 from __future__ import annotations

@@ -67,7 +67,7 @@ class Settings:
         return CsError.OK
 
     def _refuse(self, key: str, program: str) -> CsError:
-        """Refuse a change. Explain it in the log once if `clusterctl set` can make it."""
+        """Refuse a change. Explain it in the log once if `clusterctl config set` can make it."""
         if (
             is_configured(key)
             and is_valid_name(key)
@@ -75,7 +75,7 @@ class Settings:
             and len(self._reported) < 1000
         ):
             self._reported.add((program, key))
-            hint = f"run `clusterctl set {key} VALUE`" if key.count(".") == 1 else "change corosync.conf"
+            hint = f"run `clusterctl config set {key} VALUE`" if key.count(".") == 1 else "change corosync.conf"
             why = "because the configuration is the same on all nodes"
             self._log.warning(f"cmap: refused a change of {key} by {program}, {why}: {hint}")
         return CsError.ACCESS

@@ -181,7 +181,7 @@ def test_a_device_without_a_vote_is_only_a_warning(host: OldHost) -> None:
     run_device(host)
     host.running.remove("corosync-qdevice")
     findings, _ = prepare(host)
-    assert not findings.problems and "clusterctl qdevice setup 127.0.0.9" in str(findings.warnings)
+    assert not findings.problems and "clusterctl arbiter setup 127.0.0.9" in str(findings.warnings)
 
 
 def test_the_daemon_finds_its_node_by_the_name_of_an_address(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:

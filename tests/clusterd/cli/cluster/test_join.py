@@ -102,7 +102,7 @@ def test_the_code_follows_the_password_on_standard_input(add, monkeypatch: pytes
 
 
 def test_token_is_read_from_a_file_or_standard_input(add, tmp_path: Path):
-    """The first line counts, so that the whole output of `join-token` can be passed."""
+    """The first line counts, so that the whole output of `node invite` can be passed."""
     (tmp_path / "token").write_text(f"{TOKEN}\n\nValid for one host\n")
     assert add("--token-file", str(tmp_path / "token")).sent == [TOKEN]
     assert add("--token-file", "-", stdin=TOKEN.lower().encode()).sent == [TOKEN, TOKEN]

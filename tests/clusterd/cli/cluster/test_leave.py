@@ -1,4 +1,4 @@
-"""Tests of `delnode` and `leave`. The numbers in the names refer to docs/reference/proxmox-manual.md."""
+"""Tests of `node remove` and `leave`. The numbers in the names refer to docs/reference/proxmox-manual.md."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_r093_online_node_is_not_removed(ctl: Ctl, node: ServedNode) -> None:
     """The node's vote may be needed for quorum, so it must first be switched off or leave."""
     run = ctl("delnode", "n3", "--yes")
     assert (run.status, node.backend.config) == (6, CONFIG)
-    assert "n3 is online (switch it off first, or run clusterctl delnode n3 --leave)" in run.err
+    assert "n3 is online (switch it off first, or run clusterctl node remove n3 --leave)" in run.err
 
 
 def test_removal_requires_quorum(ctl: Ctl, node: ServedNode) -> None:

@@ -1,4 +1,4 @@
-"""`clusterctl qdevice` on a served node. tests/live/arbiter/test_arbiter.py uses a real arbiter."""
+"""`clusterctl arbiter` on a served node. tests/live/arbiter/test_arbiter.py uses a real arbiter."""
 
 from __future__ import annotations
 
@@ -97,7 +97,9 @@ def test_a_failed_step_restores_the_configuration(
 
 
 def test_removed_holders_explain_a_missing_vote(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After `expected 1` and `delnode`, the nodes may have only half of the data, and a new arbiter has no record."""
+    """After `expected 1` and `node remove`, the nodes may have only half of the data, and a new arbiter has no
+    record.
+    """
     real = Client.status
 
     def narrow(client: Client) -> object:
@@ -281,7 +283,7 @@ def test_a_host_without_an_arbiter(ctl: Ctl, monkeypatch: pytest.MonkeyPatch) ->
     """On a node, starting the missing service would fail. The user probably wants the cluster's arbiter."""
     monkeypatch.setenv("PATH", "/nowhere")
     run = ctl("--socket", "/nowhere", "qnetd", "status")
-    assert run.status == 3 and "there is no arbiter on this host" in run.err and "qdevice status" in run.err
+    assert run.status == 3 and "there is no arbiter on this host" in run.err and "arbiter status" in run.err
 
 
 def test_the_record_is_only_shown_if_it_matters(ctl: Ctl, arbiter: ServedNode) -> None:
@@ -420,7 +422,7 @@ def test_a_corosync_qnetd_needs_signed_files(
 
 
 def test_a_removed_nodes_key_is_replaced(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`delnode` replaces the key for the arbiter. Without an answer of the arbiter, clusterd repeats this later."""
+    """`node remove` replaces the key for the arbiter. Without an answer of the arbiter, clusterd repeats this later."""
     assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
     before = arbiter.backend.tree[PATH]["data"]
     monkeypatch.setattr(arbiter_key, "node_keys", lambda _: frozenset({b"\x02" * 32}))

@@ -1,4 +1,4 @@
-"""Tests of `check-network` on a served fake node. tests/live/network/test_check_network.py runs it without a daemon."""
+"""Tests of `link check` on a served fake node. tests/live/network/test_check_network.py runs it without a daemon."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr("clusterd.cli.hints.is_missing", lambda path: True)
     run = ctl("check-network")
     assert run.status == 3
-    assert "(this host is not in a cluster: run `clusterctl create NAME` or `clusterctl add ADDR`" in run.err
+    assert "(this host is not in a cluster: run `clusterctl create NAME` or `clusterctl join ADDR`" in run.err
     assert ". To measure without a cluster, run `clusterctl link check --listen`" in run.err
 
 

@@ -324,7 +324,7 @@ def test_online_node_is_not_removed(pvecm: Pvecm):
     """The removal of an online node is refused, and the error lists the alternatives."""
     status, out, err = pvecm("delnode", "n3")
     assert (status, out) == (255, "")
-    assert err == "n3 is online (switch it off first, or run clusterctl delnode n3 --leave)\n"
+    assert err == "n3 is online (switch it off first, or run clusterctl node remove n3 --leave)\n"
 
 
 def test_delnode_lists_remaining_guests(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
@@ -399,7 +399,7 @@ def test_a_host_is_not_added_from_a_member(pvecm: Pvecm):
     status, _, errors = pvecm("addnode", "n4", "--force", "1")
     assert (status, errors) == (
         255,
-        "a host cannot be added from a member: run `clusterctl add ADDRESS` on the new host\n",
+        "a host cannot be added from a member: run `clusterctl join ADDRESS` on the new host\n",
     )
 
 
@@ -411,4 +411,4 @@ def test_delnode_names_the_clients_and_the_keys_that_remain(pvecm: Pvecm, node: 
     status, out, err = pvecm("delnode", "n3")
     assert (status, out) == (0, "Killing node 3\n")
     assert "all clients of n1, n2." in err and "not all keys that n3 had could be replaced" in err
-    assert "clusterctl qdevice status" in err
+    assert "clusterctl arbiter status" in err

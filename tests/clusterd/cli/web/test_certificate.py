@@ -1,4 +1,4 @@
-"""`certificate set`, `show` and `remove`, and what `status` and `delnode` report about certificates."""
+"""`certificate set`, `show` and `remove`, and what `status` and `node remove` report about certificates."""
 
 from __future__ import annotations
 

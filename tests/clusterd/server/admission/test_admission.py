@@ -575,7 +575,7 @@ async def test_no_host_joins_while_the_devices_vote_is_needed(world: World) -> N
     """Two parts could be quorate if nodes' votes changed while the device has one."""
     await with_device(world)
     world.cluster.against = ["2 of 2 votes needed, but 1 present: quorum would be lost"]
-    with pytest.raises(Refused, match="start the missing nodes, or remove them with `clusterctl delnode`"):
+    with pytest.raises(Refused, match="start the missing nodes, or remove them with `clusterctl node remove`"):
         await world.admission.admit("10.0.0.4", TOKEN, replace(HP4, level=DEVICE_LEVEL), TICKET)
     assert world.cluster.names() == ["n1", "n2"]
 

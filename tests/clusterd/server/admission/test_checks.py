@@ -29,7 +29,7 @@ def test_a_suitable_host_has_no_problems():
 @pytest.mark.parametrize(
     "change, reason",
     [
-        ({"name": "n2"}, "the name n2 belongs to an offline node.*clusterctl delnode n2"),
+        ({"name": "n2"}, "the name n2 belongs to an offline node.*clusterctl node remove n2"),
         ({"name": "n1"}, "the name n1 belongs to an online node"),
         ({"nodeid": 2}, "node id 2 belongs to n2"),
         ({"links": {0: "10.0.0.2"}}, "10.0.0.2 is already the address of n2 on link 0"),
@@ -58,7 +58,7 @@ def test_a_standalone_host_accepts_no_joining_host():
 def test_a_two_node_cluster_accepts_no_third_node():
     """The message contains the command that disables two-node mode."""
     problems, _ = check_host(GOOD, replace(CONFIG, quorum=replace(CONFIG.quorum, two_node=True)), {1, 2}, "0.1.0")
-    assert ["`clusterctl set quorum.two_node --unset`" in problem.message for problem in problems] == [True]
+    assert ["`clusterctl config set quorum.two_node --unset`" in problem.message for problem in problems] == [True]
 
 
 def test_all_problems_are_reported_together():

@@ -15,7 +15,7 @@ from tests.clusterd.server.admission.test_admission import Cluster
 
 
 class World:
-    """Three nodes and a device with one vote, as after an interrupted `clusterctl add`."""
+    """Three nodes and a device with one vote, as after an interrupted `clusterctl join`."""
 
     def __init__(self) -> None:
         self.now = 0.0

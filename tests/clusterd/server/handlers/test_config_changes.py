@@ -70,7 +70,7 @@ def test_a_node_is_renamed_by_the_command_that_moves_its_files(way: str, refused
         memory = formed()
         change = _change(Socket(memory, 1), way, SECOND.replace(b"name: n2", b"name: web"))
         if refused:
-            with pytest.raises(ConfigRefused, match="run `clusterctl rename --node n2 web`"):
+            with pytest.raises(ConfigRefused, match="run `clusterctl node rename n2 web`"):
                 await change
         else:
             await change

@@ -283,7 +283,7 @@ async def test_a_node_added_by_another_program_is_refused_without_leftovers() ->
 
     node = "node {\n  name: n4\n  nodeid: 4\n  ring0_addr: 10.0.0.4\n  }\n"
     text = SECOND.replace(b"nodelist {\n", f"nodelist {{\n  {node}".encode())
-    assert await add(text) == "n4 cannot be added this way: run `clusterctl add 10.0.0.2` on n4"
+    assert await add(text) == "n4 cannot be added this way: run `clusterctl join 10.0.0.2` on n4"
     left = memory.hosts[1].node.replica.state.ls(recursive=True)
     assert [entry.path for entry in left] == [entry.path for entry in before if entry.path] + ["nodes"]
     await add(text.replace(b"totem {\n", b"totem {\n merge: 300\n"))  # a user may want to keep an edited file
@@ -300,6 +300,6 @@ async def test_a_refused_node_is_a_problem_for_a_while(monkeypatch: pytest.Monke
         await socket.put(CONFIGURATION, SECOND.replace(b"nodelist {\n", node))
     (problem,) = NodeReport.decode(socket.views.problems.update()).problems
     assert problem["text"] == "another program tried to add n4, which only clusterctl can do"
-    assert problem["fix"] == "on n4: clusterctl add 10.0.0.2"
+    assert problem["fix"] == "on n4: clusterctl join 10.0.0.2"
     memory.run(1.0)
     assert not NodeReport.decode(socket.views.problems.update()).problems

@@ -48,7 +48,7 @@ def test_nodes_with_the_same_reason_share_a_problem() -> None:
     found.append(connection_problem(refused, 3, names, 9.0))
     reset, joined = join_connection_problems([one for one in found if one], names)
     assert joined["text"] == "n1 and n2 have no connection to the arbiter pi: connection refused"
-    assert (reset["node"], reset["fix"]) == (3, "clusterctl qdevice setup pi --port 5404")
+    assert (reset["node"], reset["fix"]) == (3, "clusterctl arbiter setup pi --port 5404")
 
 
 def test_failed_heuristics_are_a_problem() -> None:

@@ -42,7 +42,7 @@ def test_terminals_are_off_by_default(node: ServedNode):
     node.backend.terminal = False
     with pytest.raises(Denied, match="off") as refused:
         terminal.record_start(node.path, ADMIN)
-    assert "clusterctl set web.terminal on" in refused.value.hint
+    assert "clusterctl config set web.terminal on" in refused.value.hint
     assert entries(node) == []
 
 

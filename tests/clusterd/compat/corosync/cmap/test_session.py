@@ -125,7 +125,7 @@ def test_a_refused_setting_is_explained_once(cmap: Cmap, caplog: pytest.LogCaptu
     for _ in range(2):
         assert cmap(set_key("totem.token", U32, bytes(4)))[0] == ACCESS
     (line,) = caplog.messages
-    assert "refused a change of totem.token by program" in line and "`clusterctl set totem.token VALUE`" in line
+    assert "refused a change of totem.token by program" in line and "`clusterctl config set totem.token VALUE`" in line
 
 
 def test_programs_keep_keys_of_their_own(cmap: Cmap):
