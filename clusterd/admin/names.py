@@ -74,3 +74,20 @@ def given_links(values: dict[str, LinkAddress | None]) -> dict[int, LinkAddress]
     """Return link -> value for the options --link0 to --link7 that were given."""
     found = {link: values.get(f"link{link}") for link in range(MAX_LINKS)}
     return {link: given for link, given in found.items() if given is not None}
+
+
+def config_key(text: str) -> str:
+    """Return a key of corosync.conf that may be set, such as `totem.token`. Raises ValueError."""
+    if not re.fullmatch(r"[a-z_]+\.[a-z_0-9]+", text):
+        raise ValueError("expected SECTION.KEY, such as totem.token")
+    if text == "totem.config_version":
+        raise ValueError("the version is incremented automatically with every change")
+    return text
+
+
+def node_address(text: str) -> tuple[str, str]:
+    """Parse `NODE=ADDRESS`. Raises ValueError."""
+    node, equals, address = text.partition("=")
+    if not equals:
+        raise ValueError("expected NODE=ADDRESS, such as hp1=10.1.0.1")
+    return node, address

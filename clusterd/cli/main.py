@@ -14,15 +14,15 @@ from typing import NoReturn
 
 import click
 
+from clusterd.admin.errors import explain_errors
 from clusterd.cli.output import OutputLost, final_status, print_error, write
 from clusterd.cli.parse import UsageProblem, parse
 from clusterd.cli.process import run_and_exit
 from clusterd.cli.terminal import Terminal
-from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, changes
+from clusterd.client.errors import ClientError
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C."""
-_UNCHANGED = ("NO_DAEMON", "NO_QUORUM", "TIMEOUT")  # errors that promise that nothing was changed
 
 
 def run() -> NoReturn:
@@ -84,23 +84,15 @@ def _parse_and_run(arguments: list[str], ui: Terminal) -> int:
 
 def run_with_hints(ui: Terminal, command: Callable[[], int | None]) -> int:
     """Run a command and return its exit status. Raises ClientError, with a hint that works in the present state."""
-    before = changes.made
     try:
-        return command() or 0
+        with explain_errors():
+            return command() or 0
     except ClientError as error:
-        if error.code in _UNCHANGED and changes.made != before:
-            hint = "earlier steps of this command have made changes: check the result before running it again"
-            raise OutcomeUnknown(error.message, hint, error.node) from error
         from clusterd.cli.hints import adapt_commands, hint_for
 
         error.hint = adapt_commands(ui, hint_for(ui, error))
         error.message = adapt_commands(ui, error.message)
         raise
-    except BrokenPipeError:
-        raise
-    except OSError as error:  # from a local file: no permission, disk full
-        where = f"{error.filename}: " if error.filename else ""
-        raise Failed(f"{where}{error.strerror or error}") from error
 
 
 def _print_failure(error: ClientError, as_json: bool) -> int:

@@ -1,18 +1,16 @@
-"""Runs `clusterctl` for users of the pages.
+"""Runs workflows for users of the pages, each in a worker process (clusterd/web/worker/).
 
-A page shows the command line that does the same as its button, and this module runs exactly that line. The process acts
-with the permissions of the page's user, and its output appears on the page while it runs. A command continues if the
-browser disconnects.
+The worker acts with the permissions of the page's user, and can be killed after a timeout. Its steps appear on the page
+while it runs, and it continues if the browser disconnects. The page shows the command line that does the same.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakValueDictionary
@@ -22,13 +20,15 @@ from clusterd.client import Failed, LimitExceeded, NotFound, UsageError
 from clusterd.client.errors import from_wire
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.host.program import module_command, module_environment
+from clusterd.web.worker.messages import MAX_OUTPUT, Line, Order, decode
+from clusterd.web.worker.workflows import WORKFLOWS
 from transport.io.failures import log_child_failure
 
 MAX_RUNNING = 4
 """Each process needs about 30 MiB."""
 MAX_SHORT = 2
 """Short commands that run for one user at the same time, so that other users do not wait for them."""
-MAX_OUTPUT = 64 * 1024  # bytes
+_MAX_MESSAGE = 1 << 20  # bytes
 MAX_KEPT = 50
 """Commands whose output can still be shown."""
 PREVIEW_TIMEOUT = 20.0
@@ -65,8 +65,8 @@ class Command:
     line:   the command line, as a user would type it.
     status: its exit status, or None while it runs.
     about:  what the page needs to show the result, such as the address to return to.
-    again:  the arguments with which the command can be repeated if its outcome is unknown. They contain an operation
-            id, so the change is made at most once.
+    again:  the order that can be repeated if its outcome is unknown. It has an operation id, so the change is made at
+            most once.
     asked:  an earlier attempt with the same operation id ended with an unknown outcome.
     session: the name of the session that has started it.
     """
@@ -74,12 +74,15 @@ class Command:
     user: str
     line: str
     about: Mapping[str, str]
-    again: Sequence[str] = ()
+    again: Order | None = None
     asked: bool = False
     session: str = field(default="", repr=False)
     id: str = field(default_factory=lambda: secrets.token_urlsafe(12))
     started: float = field(default_factory=time.time)
-    output: bytearray = field(default_factory=bytearray)
+    lines: list[Line] = field(default_factory=list)
+    result: dict[str, Any] | None = field(default=None, repr=False)
+    error: dict[str, Any] | None = None
+    _size: int = 0
     status: int | None = None
 
     @property
@@ -87,27 +90,28 @@ class Command:
         """True if the command has ended without a proof that its change was made or refused."""
         return self.status == _UNKNOWN or (self.asked and self.status in _NOT_ASKED)
 
-    @property
-    def lines(self) -> list[str]:
-        return self.output.decode("utf-8", "replace").strip("\r\n").splitlines()
+    def receive(self, line: bytes) -> None:
+        """Store a message from the worker. Beyond MAX_OUTPUT, further lines of progress are dropped."""
+        message = decode(line)
+        self.result, self.error = message.get("result", self.result), message.get("error", self.error)
+        if "text" in message and self._size < MAX_OUTPUT:
+            self.lines.append(Line(message["kind"], message["text"][: MAX_OUTPUT - self._size]))
+            self._size += len(message["text"]) + 1
 
-
-def read_answer(command: Command) -> dict[str, Any]:
-    """Return the object that a command with --json has printed. Raises ClientError if the command has failed."""
-    try:
-        answer: dict[str, Any] = next(json.loads(line) for line in command.lines if line.startswith("{"))
-    except (ValueError, StopIteration):
-        raise Failed(command.lines[-1] if command.lines else "the command has printed no answer") from None
-    if "error" in answer:
-        raise from_wire(answer["error"])
-    return answer
+    def read_result(self) -> dict[str, Any]:
+        """Return the workflow's result. Raises ClientError if it has failed."""
+        if self.error is not None:
+            raise from_wire(self.error)
+        if self.result is None:
+            raise Failed(self.lines[-1].text if self.lines else "the command has ended without a result")
+        return self.result
 
 
 class Commands:
     """Runs commands and keeps the output of the latest ones.
 
     path:   the daemon's socket.
-    notify: called when a command has printed something or ended, so that open pages are updated.
+    notify: called when a command has reported something or ended, so that open pages are updated.
     """
 
     def __init__(self, path: str, notify: Callable[[], Awaitable[None]]) -> None:
@@ -135,38 +139,31 @@ class Commands:
     def start(
         self,
         caller: Caller,
-        words: Sequence[str],
+        order: Order,
         line: str,
         *,
-        secret: str = "",
         about: Mapping[str, str] | None = None,
-        repeatable: bool = False,
         asked: bool = False,
         unlimited: bool = False,
     ) -> Command:
         """Start a command and return it immediately.
 
-        words:      the arguments of `clusterctl`.
-        line:       the command line as shown to the user, without options such as `--yes`.
-        secret:     sent to the command's standard input.
-        repeatable: the arguments contain an operation id, so the command can be repeated.
+        line:       the command line that does the same, as shown to the user.
         asked:      see Command.
         unlimited:  TIMEOUT does not apply.
         Raises LimitExceeded and UsageError.
         """
-        _check_words(words)
+        _check_values(order)
         if len(self._tasks) >= MAX_RUNNING:
             raise LimitExceeded(f"{MAX_RUNNING} commands are still running", "wait until one has ended")
         command = Command(
-            caller.name, line, about or {}, words if repeatable else (), asked, _session_of(caller.credential)
+            caller.name, line, about or {}, order if order.operation_id else None, asked, _session_of(caller.credential)
         )
         self._kept[command.id] = command
         ended = [ident for ident, one in self._kept.items() if one.status is not None]
         for ident in ended[: max(0, len(self._kept) - MAX_KEPT)]:
             del self._kept[ident]
-        task = asyncio.create_task(
-            self._run(command, caller, words, secret, None if unlimited else TIMEOUT, LAST_SECONDS)
-        )
+        task = asyncio.create_task(self._run(command, caller, order, None if unlimited else TIMEOUT, LAST_SECONDS))
         self._tasks[task] = caller
         task.add_done_callback(self._tasks.pop)
         return command
@@ -176,31 +173,24 @@ class Commands:
         name = _session_of(session)
         return [task for task, caller in self._tasks.items() if _session_of(caller.credential) == name]
 
-    async def run(self, caller: Caller, words: Sequence[str], *, secret: str = "") -> Command:
-        """Run a short command, such as one with --dry-run, and return it when it has ended. See `start`.
+    async def run(self, caller: Caller, order: Order) -> Command:
+        """Run a short command, such as a dry run, and return it when it has ended. See `start`.
 
         If the caller is cancelled, the command is killed. Raises UsageError.
         """
-        _check_words(words)
+        _check_values(order)
         command = Command(caller.name, "", {})
         own = self._short_of.setdefault(caller.name, asyncio.Semaphore(MAX_SHORT))
         async with own, self._short:
-            await self._run(command, caller, words, secret, PREVIEW_TIMEOUT)
+            await self._run(command, caller, order, PREVIEW_TIMEOUT)
         return command
 
-    async def ask(self, caller: Caller, words: Sequence[str]) -> dict[str, Any]:
-        """Run a short command with --json, and return the object that it prints. Raises ClientError."""
-        command = await self.run(caller, [*words, "--json"])
-        return read_answer(command)
+    async def ask(self, caller: Caller, order: Order) -> dict[str, Any]:
+        """Run a short command, and return its result. Raises ClientError."""
+        return (await self.run(caller, order)).read_result()
 
     async def _run(
-        self,
-        command: Command,
-        caller: Caller,
-        words: Sequence[str],
-        secret: str,
-        timeout: float | None,
-        last: float = 0.0,
+        self, command: Command, caller: Caller, order: Order, timeout: float | None, last: float = 0.0
     ) -> None:
         """Run a command. last: seconds for which it can still finish its change if this call is cancelled."""
         environment = {
@@ -212,23 +202,24 @@ class Commands:
         }
         try:
             process = await asyncio.create_subprocess_exec(
-                *(*module_command("clusterd.cli"), *words),
+                *module_command("clusterd.web.worker" if order.workflow in WORKFLOWS else "clusterd.cli.for_pages"),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
                 env=environment,
+                limit=_MAX_MESSAGE,
             )
         except OSError as error:
-            command.output += f"clusterctl: the command cannot be started: {error.strerror}".encode()
+            command.lines.append(Line("error", f"the command cannot be started: {error.strerror}"))
             command.status = 1
             await self._notify()
             return
         try:
             async with asyncio.timeout(timeout):
-                await self._exchange(process, command, secret)
+                await self._exchange(process, command, order)
                 command.status = await process.wait()
         except TimeoutError:
-            command.output += b"\nthe command took too long and was stopped"
+            command.lines.append(Line("error", "the command took too long and was stopped"))
         finally:
             if command.status is None:
                 with contextlib.suppress(TimeoutError):
@@ -237,20 +228,21 @@ class Commands:
                     process.kill()
                 command.status = await process.wait()
             if command.status == 1:
-                log_child_failure("clusterctl", bytes(command.output))
+                log_child_failure(order.workflow, "\n".join(map(str, command.lines)).encode())
             await self._notify()
 
-    async def _exchange(self, process: asyncio.subprocess.Process, command: Command, secret: str) -> None:
-        """Send the secret, and store the output as it arrives."""
+    async def _exchange(self, process: asyncio.subprocess.Process, command: Command, order: Order) -> None:
+        """Send the order, and store the messages as they arrive."""
         assert process.stdin is not None and process.stdout is not None
         with contextlib.suppress(ConnectionError):
-            process.stdin.write(f"{secret}\n".encode() if secret else b"")
+            process.stdin.write(order.encode())
             await process.stdin.drain()
         process.stdin.close()
-        while piece := await process.stdout.read(4096):
-            if len(command.output) < MAX_OUTPUT:
-                command.output += piece[: MAX_OUTPUT - len(command.output)]
-                await self._notify()
+        while not process.stdout.at_eof():
+            with contextlib.suppress(ValueError):  # a line beyond _MAX_MESSAGE is discarded
+                if line := await process.stdout.readline():
+                    command.receive(line)
+                    await self._notify()
 
 
 def _session_of(credential: str) -> str:
@@ -259,7 +251,7 @@ def _session_of(credential: str) -> str:
     return credential if ticket is None else ticket.session_name
 
 
-def _check_words(words: Sequence[str]) -> None:
-    """Raise UsageError for arguments that no process can have."""
-    if any("\0" in word for word in words):
+def _check_values(order: Order) -> None:
+    """Raise UsageError for values that no command line can have."""
+    if any("\0" in text for text in (*order.values.values(), *order.words)):
         raise UsageError("NUL characters are not allowed")

@@ -75,20 +75,6 @@ def with_code(text: str) -> Markup:
     return Markup("").join(marked)
 
 
-def line_kind(line: str) -> str:
-    """Return the class of a line that a command has printed: a step, a warning, an error or a part of a diff."""
-    for start, kind in (
-        ("ok  ", "ok"),
-        ("!!  ", "warning"),
-        ("clusterctl: ", "error"),
-        ("+", "added"),
-        ("-", "removed"),
-    ):
-        if line.startswith(start):
-            return kind
-    return "plain"
-
-
 FILTERS: dict[str, Callable[..., Any]] = {
     "clock_time": clock_time,
     "duration": duration,
@@ -98,5 +84,4 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "percent": percent,
     "presence": describe_presence,
     "with_code": with_code,
-    "line_kind": line_kind,
 }

@@ -52,7 +52,7 @@ def _open_setup_page(ui: Terminal, address: str | None) -> None:
         ui.print_answer(page, lambda: _explain(page))
 
     ui.prepare_stream()
-    if not serve_setup_page(address, on_open, lambda line: ui.print_note(printable(line.rstrip("\n")))):
+    if not serve_setup_page(address, on_open, lambda line: ui.print_note(printable(line))):
         ui.print_note("The page is closed. This host is not in a cluster.")
 
 

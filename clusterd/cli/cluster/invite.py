@@ -7,6 +7,7 @@ from functools import partial
 
 import click
 
+from clusterd.admin.summaries import describe_password
 from clusterd.cli import options
 from clusterd.cli.cluster.join import wrap_fingerprint
 from clusterd.cli.cluster.new_password import read_new_password
@@ -81,11 +82,11 @@ def password(ui: Terminal, password_file: str | None, remove: bool, dry_run: boo
         else:
             read = partial(read_new_password, password_file, "New password for adding nodes")
             result = invitations.set_password(client, read, dry_run=dry_run)
-    if dry_run:
-        text = f"the password would be {'removed' if remove else 'set'}; nothing was changed"
-    elif remove:
+    if not remove:
+        text = describe_password(result, dry_run)
+    elif dry_run:
+        text = "the password would be removed; nothing was changed"
+    else:
         text = "password removed" if result["changed"] else "the password is already removed"
         text += "; new nodes need a one-time token"
-    else:
-        text = "password set" if result["changed"] else "the password is already set; nothing was changed"
     ui.print_answer(result, lambda: text)

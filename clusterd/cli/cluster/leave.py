@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 import click
 
+from clusterd.admin.summaries import describe_removal
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import printable
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER
@@ -41,46 +38,7 @@ def remove(ui: Terminal, node: str, even_online: bool, force: bool, yes: bool, d
             dry_run=dry_run,
             report=ui,
         )
-
-        def human() -> str:
-            if result["changed"]:
-                would = f"{result['node']['name']} (id {result['node']['id']}) would be removed"
-                return f"{would if dry_run else _describe_next_steps(result)}\n\n{describe_review(result)}"
-            status = client.status()
-            text = f"{node} is not in cluster {status['cluster']['name']}: already removed, or never added"
-            names = ", ".join(one["name"] for one in status["nodes"])
-            return printable(f"{text}. The nodes are {names}; nothing was changed")
-
-        ui.print_answer(result, human)
-
-
-def describe_review(result: Mapping[str, Any]) -> str:
-    """Return a line for each secret or setting that a removed node could have misused, with the command to check it."""
-    name, review = result["node"]["name"], result["review"]
-    lines = [f"{name} could read and change everything. If it may be in the wrong hands, review or replace:"]
-    width = max(len(one["command"]) for one in review)
-    for one in review:
-        names = f": {join_first([each[:64] for each in one['names']])}" if one["names"] else ""
-        lines.append(f"  {one['command']:{width}}  # {one['what']}{names}")
-    return "\n".join(map(printable, lines))
-
-
-def describe_jobs(result: Mapping[str, Any]) -> str:
-    """Return the files and entries that still refer to a removed node, such as `replication.cfg (100-0, 101-0)`."""
-    return ", ".join(f"{path} ({join_first(names)})" if names else path for path, names in result["job_names"].items())
-
-
-def _describe_next_steps(result: Mapping[str, Any]) -> str:
-    name, files, lines = result["node"]["name"], result["files"], [""]
-    if result["left"]:
-        own = join_first([path.removeprefix(f"{files}/") for path in result["left"]])
-        lines += [f"The files of {name} are still in {files}: {printable(own)}", "When you no longer need them, run:"]
-        lines += [f"  clusterctl fs rm -r {files}"]
-    lines += ["To use that host again, standalone or in a cluster, run this on it:"]
-    lines += ["  clusterctl start && clusterctl leave"]
-    if result["jobs"]:
-        lines.append(printable(f"Remove the entries for {name} from {describe_jobs(result)}."))
-    return "\n".join(lines)
+        ui.print_answer(result, lambda: describe_removal(client, result))
 
 
 @command

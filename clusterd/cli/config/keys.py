@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
+from clusterd.admin.summaries import describe_certificates, describe_reload
 from clusterd.cli import options
-from clusterd.cli.config.settings import describe_reload
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import write_stderr
 from clusterd.cli.steps import confirm
@@ -91,9 +91,3 @@ def updatecerts(ui: Terminal, force: bool, new_authority: bool, ssh: bool, yes: 
     ui.print_answer(result, lambda: describe_certificates(result["made"], dry_run))
     for warning in result.get("warnings", ()):
         ui.warn(warning)
-
-
-def describe_certificates(made: list[str], dry_run: bool = False) -> str:
-    """Return a line for each certificate or key that was created."""
-    lines = [f"{'would create' if dry_run else 'created'} {one}" for one in made]
-    return "\n".join(lines) or "all certificates are already valid"

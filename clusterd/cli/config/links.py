@@ -7,24 +7,22 @@ from ipaddress import ip_network
 
 import click
 
+from clusterd.admin import names
 from clusterd.cli import options
 from clusterd.cli.config.progress import confirmed_change, run_change
 from clusterd.cli.declare import argument, command
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, number
 
-
-def _parse_pair(text: str) -> tuple[str, str]:
-    node, equals, address = text.partition("=")
-    if not equals:
-        raise ValueError("expected NODE=ADDRESS, such as hp1=10.1.0.1")
-    return node, address
-
-
 _Pairs = tuple[tuple[str, str], ...]
 _link = argument("link", "link number, 0 to 7", number(0, 7), metavar="K")
 _addresses = argument(
-    "addresses", "a node's address on this link", Value(_parse_pair), metavar="NODE=ADDR", required=False, nargs=-1
+    "addresses",
+    "a node's address on this link",
+    Value(names.node_address),
+    metavar="NODE=ADDR",
+    required=False,
+    nargs=-1,
 )
 _priority = click.option(
     "--priority", metavar="N", type=number(0, 255), help="0 to 255; the link with the highest value is used first"

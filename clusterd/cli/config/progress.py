@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from clusterd.admin.summaries import describe_effect
 from clusterd.cli.output import printable, styled, write
 from clusterd.cli.terminal import Terminal
 from clusterd.client import ClientError
@@ -38,14 +39,6 @@ def run_change(ui: Terminal, workflow: Callable[..., Mapping[str, Any]]) -> None
         result = workflow(client, report=ChangeProgress(ui))
     if ui.json:
         ui.print_json(result)
-
-
-def describe_effect(preview: Reloaded) -> str:
-    """List the changes that apply immediately and those that require a restart."""
-    later = preview["needs_restart"]
-    lines = [f"  immediately    {printable(change)}" for change in preview["changed"] if change not in later]
-    lines += [f"  after restart  {printable(change)}" for change in later]
-    return "\n".join(lines) or "  nothing changes"
 
 
 class ChangeProgress:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
 import click
 
+from clusterd.admin import names
+from clusterd.admin.summaries import describe_reload, describe_undo
 from clusterd.cli import options
-from clusterd.cli.config.progress import ChangeProgress, confirmed_change, describe_effect, run_change
+from clusterd.cli.config.progress import ChangeProgress, confirmed_change, run_change
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import printable, write_stderr
 from clusterd.cli.terminal import Terminal
@@ -18,15 +19,7 @@ from clusterd.cli.values import Value
 from clusterd.client import ConfigRefused, UsageError
 
 if TYPE_CHECKING:
-    from clusterd.control.responses.cluster import Reloaded
-
-
-def _parse_key(text: str) -> str:
-    if not re.fullmatch(r"[a-z_]+\.[a-z_0-9]+", text):
-        raise ValueError("expected SECTION.KEY, such as totem.token")
-    if text == "totem.config_version":
-        raise ValueError("the version is incremented automatically with every change")
-    return text
+    pass
 
 
 def _complete_key(ui: Terminal, typed: str) -> Iterable[str]:
@@ -66,7 +59,7 @@ def get(ui: Terminal, key: str) -> None:
 
 
 @command
-@argument("key", "SECTION.KEY, such as totem.token", Value(_parse_key, _complete_key))
+@argument("key", "SECTION.KEY, such as totem.token", Value(names.config_key, _complete_key))
 @argument("value", "new value", required=False)
 @click.option("--unset", is_flag=True, help="remove the key and use its default value")
 @options.dry_run
@@ -129,8 +122,7 @@ def undo(ui: Terminal, dry_run: bool) -> None:
     """
     with ui.client() as client:
         result = client.config_back(dry_run=dry_run)
-    done = "the last change was rolled back on all nodes"
-    ui.print_answer(result, lambda: describe_effect(result) if dry_run else done)
+    ui.print_answer(result, lambda: describe_undo(result, dry_run))
 
 
 @command
@@ -148,17 +140,3 @@ def reload(ui: Terminal, dry_run: bool) -> None:
     unchanged = not result["changed"] and result["config_version"] == before
     already = f"configuration version {before} is already active; nothing was changed"
     ui.print_answer(result, lambda: already if unchanged else describe_reload(result, dry_run))
-
-
-def describe_reload(result: Reloaded, dry_run: bool) -> str:
-    """Describe the effect of a configuration change, or its expected effect if `dry_run` is set."""
-    would = "; these changes would be applied" if dry_run and result["changed"] else ""
-    lines = [f"configuration version {result['config_version']} is active{would}"]
-    lines += [f"  changed        {change}" for change in result["changed"]] or ["  nothing changed"]
-    lines += [f"  needs restart  {change}" for change in result["needs_restart"]]
-    lines += [f"  warning        {warning}" for warning in result.get("warnings", ())]
-    if seconds := result.get("confirm_s"):
-        lines.append(f"  unconfirmed    rolled back after {seconds:.0f} s unless all nodes confirm it")
-    elif result["changed"] and (reason := result.get("confirm_why")):
-        lines.append(f"  no rollback    {reason}")
-    return "\n".join(lines)

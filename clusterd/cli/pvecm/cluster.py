@@ -6,6 +6,7 @@ from shlex import quote
 from typing import Any
 
 from clusterd.admin import names
+from clusterd.admin.summaries import describe_certificates, describe_jobs, describe_review
 from clusterd.cli.output import printable, write, write_stderr
 from clusterd.cli.pvecm.clusterctl import run_like_clusterctl
 from clusterd.cli.pvecm.status import connect
@@ -54,7 +55,6 @@ def delnode(node: str) -> int:
     """
     from clusterd.admin import removal
     from clusterd.admin.node_lookup import find_node
-    from clusterd.cli.cluster.leave import describe_jobs, describe_review
 
     with connect() as client:
         try:
@@ -77,7 +77,6 @@ def delnode(node: str) -> int:
 def certificates(force: bool | None, silent: bool | None, **_: Any) -> int:
     """Create missing certificates and renew expiring ones."""
     from clusterd.admin.keys import update_certificates
-    from clusterd.cli.config.keys import describe_certificates
 
     def update(ui: Terminal) -> None:
         with ui.client() as client:

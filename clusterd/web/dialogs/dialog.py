@@ -13,6 +13,7 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
 from clusterd.web.measurements import Targets
+from clusterd.web.worker.messages import Order
 
 
 class Choice(NamedTuple):
@@ -35,8 +36,8 @@ class Field:
     """One field of a dialog.
 
     name:     the command's argument or option that it sets, such as `NODE` or `--priority`.
-    type:     `hidden` for values that the page has already chosen. `secret` sends the value to the command's standard
-              input, so the option must read a file. `words` sets an argument that can be repeated.
+    type:     `hidden` for values that the page has already chosen. `secret` is never shown, logged or part of a
+              command line. `words` sets an argument that can be repeated.
     choices:  if given, the user selects one of them. Any other value counts as none. A hidden field with a single
               choice always has that value.
     value:    the default. A checkbox is set if it is not empty.
@@ -62,7 +63,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Dialog:
-    """A form for one command.
+    """A form for one command, whose workflow is in clusterd/web/worker/workflows.py.
 
     command:       its words, such as `link add`.
     text:          what the command does and what to consider before.
@@ -131,17 +132,21 @@ class Dialog:
         """The command line that does the same on a terminal, where the command prompts for secrets."""
         return shlex.join(("clusterctl", *self.words()))
 
+    @property
+    def _given(self) -> list[Field]:
+        """The fields that the command line contains."""
+        return [field for field in self.fields if field.value not in ("", field.present) and field.type != "secret"]
+
     def words(self, *further: str) -> list[str]:
         """Return the arguments of `clusterctl` without secrets. further: options to add."""
-        given = [field for field in self.fields if field.value not in ("", field.present) and field.type != "secret"]
         arguments = [
             word
-            for field in given
+            for field in self._given
             if not field.is_option
             for word in (field.value.split() if field.type == "words" else [field.value])
         ]
         options = list(further)
-        for field in given:
+        for field in self._given:
             if field.is_option and field.type == "checkbox":
                 options.append(field.name)
             elif field.is_option:
@@ -161,18 +166,12 @@ class Dialog:
                 del values[field.name]
         return f"{path}?{urlencode(values)}"
 
-    @property
-    def secret(self) -> str:
-        return next((field.value for field in self.fields if field.type == "secret"), "")
-
-    def words_without_terminal(self, dry_run: bool, operation_id: str = "") -> list[str]:
-        """Return the arguments of `clusterctl` for a process that can neither prompt nor ask for confirmation."""
-        return self.words(
-            *(f"{field.name}=-" for field in self.fields if field.type == "secret" and field.value),
-            *(("--yes",) if self.confirms else ()),
-            *(("--dry-run",) if dry_run else ()),
-            *(("--id", operation_id) if operation_id else ()),
-        )
+    def order(self, dry_run: bool, operation_id: str = "") -> Order:
+        """Return the order for a worker. The button has answered the command's questions."""
+        values = {field.name: field.value for field in self._given}
+        secret = next((field.value for field in self.fields if field.type == "secret"), "")
+        words = self.words(*["--yes"] * self.confirms, *["--dry-run"] * dry_run)
+        return Order(self.command, values, secret, dry_run, operation_id, words)
 
 
 Build = Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]

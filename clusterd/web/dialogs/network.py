@@ -118,7 +118,7 @@ async def change(request: Request, cluster: AsyncClient, status: Status) -> Dial
     present = links.get(number, LinkSettings({}, FIRST_PORT + number, 1))
     now = _list_addresses(present.addresses)
     return Dialog(
-        command="link change",
+        command="link set",
         title=f"Change link {number}",
         text=f"To move the link to another network, add a new link first, then remove this one. {TRIAL}",
         fields=(
@@ -164,7 +164,7 @@ def _chosen(request: Request, links: Mapping[int, LinkSettings]) -> int:
 
 async def undo(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
-        command="undo",
+        command="config undo",
         title="Undo the change on trial",
         text="All nodes return to the previous configuration at once.",
         fields=(),

@@ -49,7 +49,7 @@ async def remove(request: Request, cluster: AsyncClient, status: Status) -> Dial
         text = "Remove it although it has guests, and keep their files"
         fields.append(Field("--force", text, type="checkbox", required=needed))
     return Dialog(
-        command="delnode",
+        command="node remove",
         title=f"Remove {chosen['name']}" if chosen else "Remove a node",
         text="The node's keys become invalid immediately, so it cannot rejoin by itself. Its files stay in "
         f"nodes/{chosen['name'] if chosen else 'NAME'}. All users must log in again afterwards.",
@@ -86,13 +86,13 @@ async def _since(cluster: AsyncClient, node: Node) -> str:
 async def set_votes(request: Request, _: AsyncClient, status: Status) -> Dialog:
     chosen = chosen_node(request, status)
     return Dialog(
-        command="set-votes",
+        command="node set",
         title=f"Change the votes of {chosen['name']}" if chosen else "Change a node's votes",
         text="The nodes with more than half of all votes may continue. One vote for each node is right for most "
         "clusters. A node without votes never decides.",
         fields=(
             node_field(status, chosen),
-            Field("V", "Votes", type="number", value=str(chosen["votes"]) if chosen else "1", required=True),
+            Field("--votes", "Votes", type="number", value=str(chosen["votes"]) if chosen else "1", required=True),
         ),
         button="Change",
         back=f"/nodes/{chosen['name']}" if chosen else "/nodes",
@@ -108,7 +108,7 @@ async def set_address(request: Request, cluster: AsyncClient, status: Status) ->
     free = tuple(Choice(one.ip, one.ip, one.interface) for one in published if one.ip not in used.values())
     links = tuple(Choice(str(link), f"Link {link}", f"now {now}" if now else "") for link, now in used.items())
     return Dialog(
-        command="set-address",
+        command="node set",
         title=f"Change an address of {chosen['name']}" if chosen else "Change a node's address",
         text="The node must already have the new address. All nodes change it at the same time, and return to the old "
         "one if they cannot reconnect.",
@@ -122,7 +122,9 @@ async def set_address(request: Request, cluster: AsyncClient, status: Status) ->
                 value=str(min(used, default=0)),
                 required=True,
             ),
-            Field("ADDR", "New address", "New addresses are detected within a minute.", choices=free, required=True),
+            Field(
+                "--address", "New address", "New addresses are detected within a minute.", choices=free, required=True
+            ),
         ),
         button="Change",
         back=f"/nodes/{chosen['name']}" if chosen else "/nodes",
@@ -133,12 +135,12 @@ async def rename(request: Request, _: AsyncClient, status: Status) -> Dialog:
     chosen = chosen_node(request, status)
     node = node_field(status, chosen)
     return Dialog(
-        command="rename",
+        command="node rename",
         title=f"Rename {chosen['name']}" if chosen else "Rename a node",
         text="The node's files and guests move to the directory of the new name. Then rename the host to match, with "
         "`hostnamectl`.",
         fields=(
-            Field("--node", node.label, type=node.type, choices=node.choices, value=node.value, required=True),
+            Field("NODE", node.label, type=node.type, choices=node.choices, value=node.value, required=True),
             Field("NEW", "New name", required=True),
         ),
         button="Rename",

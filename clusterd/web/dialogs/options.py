@@ -30,7 +30,7 @@ async def change_setting(request: Request, cluster: AsyncClient, status: Status)
     label = f"{setting.name} ({setting.unit})" if setting.unit else setting.name
     choices = tuple(Choice(value, text) for value, text in setting.choices.items())
     return Dialog(
-        command="set",
+        command="config set",
         title=setting.name,
         text=f"{setting.about} {TRIAL}",
         fields=(
@@ -52,7 +52,7 @@ async def change_setting(request: Request, cluster: AsyncClient, status: Status)
 async def reset_setting(request: Request, _: AsyncClient, __: Status) -> Dialog:
     setting = _chosen(request)
     return Dialog(
-        command="set",
+        command="config set",
         title=setting.name,
         text=f"{setting.about} {TRIAL}",
         fields=(

@@ -28,7 +28,7 @@ async def set_up_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
         return Field(name, label, choices=choices, value=value, present=default, further=True)
 
     return Dialog(
-        command="qdevice setup",
+        command="arbiter setup",
         title="Set up an arbiter",
         text="An arbiter is a small service on a host outside the cluster. If the nodes lose each other, it decides "
         "which part continues. Install clusterd there, run `clusterd-qnetd invite`, and enter the token that it "
@@ -55,7 +55,7 @@ def _tie_breakers(status: Status) -> tuple[Choice, ...]:
 async def remove_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
     even = len(status["nodes"]) % 2 == 0
     return Dialog(
-        command="qdevice remove",
+        command="arbiter remove",
         title="Remove the arbiter",
         text="The nodes then decide alone: more than half of their votes are needed.",
         facts=("The number of nodes is even: if half of them fail, the others stop.",) if even else (),

@@ -1,7 +1,7 @@
 """Defines the requests that the setup page sends to its root process (clusterd/web/new_host/setup_page.py).
 
 The page runs without privileges and talks to the network. Therefore the root process accepts only these requests, and
-checks every field again before it becomes part of a command line. Each request and each answer is a line of JSON.
+checks every field again before a worker acts on it. Each request and each answer is a line of JSON.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter
 
 from clusterd.admin import join_info, names
-from clusterd.auth import tokens
 from transport.ids import MAX_LINKS
 
 MAX_REQUEST = 32 * 1024  # bytes
@@ -59,7 +58,7 @@ class OwnLink(_Strict):
 
 
 class _Change(_Strict):
-    """A request that runs a command.
+    """A request that changes this host.
 
     links:   link -> this host's address. If empty, the command chooses.
     dry_run: only check, and change nothing.
@@ -83,19 +82,9 @@ class Create(_Change):
     name: Annotated[str, AfterValidator(names.cluster_name)]
     password: _Secret = Field("", repr=False)
 
-    @property
-    def input(self) -> str:
-        """The command's standard input."""
-        return f"{self.password}\n" if self.password else ""
-
     def shown_words(self) -> list[str]:
         """Return the arguments of `clusterctl` for a terminal, where it prompts for secrets."""
         return ["create", self.name, *self._options()]
-
-    def words(self) -> list[str]:
-        """Return the arguments of `clusterctl`, which reads the secret from standard input."""
-        dry_run = ["--dry-run"] if self.dry_run else []
-        return [*self.shown_words(), *(["--password-file", "-"] if self.password else []), *dry_run]
 
 
 class Join(_Change):
@@ -115,21 +104,10 @@ class Join(_Change):
     fingerprint: Annotated[str, StringConstraints(pattern=r"^([0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){31})?$")] = ""
     force: bool = False
 
-    @property
-    def input(self) -> str:
-        """The command's standard input."""
-        return f"{self.secret}\n{self.code}\n" if self.code else f"{self.secret}\n"
-
     def shown_words(self) -> list[str]:
         """See `Create.shown_words`."""
         fingerprint = ["--fingerprint", self.fingerprint] if self.fingerprint else []
-        return ["add", self.member, *self._options(), *fingerprint, *(["--force"] if self.force else [])]
-
-    def words(self) -> list[str]:
-        """See `Create.words`."""
-        option = "--token-file" if tokens.is_token(self.secret.strip().upper()) else "--password-file"
-        code = ["--code-file", "-"] if self.code else []
-        return [*self.shown_words(), option, "-", *code, *(["--dry-run"] if self.dry_run else [])]
+        return ["join", self.member, *self._options(), *fingerprint, *(["--force"] if self.force else [])]
 
 
 class ListNetworks(_Strict):

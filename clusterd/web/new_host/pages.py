@@ -27,6 +27,7 @@ from clusterd.web.new_host.root_process import RootProcess
 from clusterd.web.pages.login import set_theme
 from clusterd.web.render import render
 from clusterd.web.requests import MAX_REPEATED, read_form
+from clusterd.web.worker.messages import Line
 from transport.io.failures import log_failure
 from transport.link.events import format_address
 
@@ -202,7 +203,7 @@ class SetupPages:
             status = answer["status"]
             self._result = answer if status == 0 else {}
         except ClientError as error:
-            await collect(f"clusterctl: {error.message}\n")
+            command.lines.append(Line("error", error.message))
         command.status = status
         await self._changes.notify()
 
@@ -217,6 +218,6 @@ def _describe(request: Create | Join, about: Mapping[str, str]) -> Command:
 
 def _collect(command: Command) -> Callable[[str], Awaitable[None]]:
     async def on_output(text: str) -> None:
-        command.output += text.encode()
+        command.receive(text.encode())
 
     return on_output

@@ -31,7 +31,7 @@ class RootProcess:
     async def send(self, request: Request, on_output: Callable[[str], Awaitable[None]] | None = None) -> dict[str, Any]:
         """Return the answer to a request. Raises Failed if it was refused.
 
-        on_output: called with each piece of a command's output.
+        on_output: called with each message of the worker.
         """
         async with self._turn:
             self._writer.write(request.model_dump_json().encode() + b"\n")

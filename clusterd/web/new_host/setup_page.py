@@ -77,7 +77,7 @@ def serve_setup_page(address: str | None, on_open: Callable[[OpenPage], None], s
             "warnings": list(filter(None, [find_blocked_ports(address, (port, proxmox.web_port()))])),
         }
         on_open(page)
-        requests = SetupRequests(channel, module_command("clusterd.cli"), show, describe_new_member)
+        requests = SetupRequests(channel, module_command("clusterd.web.worker"), show, describe_new_member)
         listening.close()  # the other process has it
         with _survive_hangup(requests), contextlib.suppress(KeyboardInterrupt):
             requests.serve()

@@ -1,8 +1,8 @@
 """Answers the requests of the setup page with root's permissions.
 
 An attacker may have taken over the page's process. Therefore this process accepts only the requests in
-host_requests.py, one at a time, and runs the same commands as an administrator would. It answers with
-lines of JSON: {"output": text} for each line of a command's output, then an object with the exit status or an error.
+host_requests.py, one at a time, and passes each to a worker. It answers with lines of JSON: {"output": text} for each
+message of the worker, then an object with the exit status or an error.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from pydantic import ValidationError
 from clusterd.admin.surroundings import find_surroundings
 from clusterd.control.errors import first_problem
 from clusterd.web.new_host.host_requests import MAX_REQUEST, Create, Join, ListNetworks, read_request
+from clusterd.web.worker.messages import Line, Order, decode
 
 IDLE = 600.0
 """Seconds without a request after which the page ends."""
@@ -34,8 +35,8 @@ class SetupRequests:
     """Answers requests until the page ends, or nobody uses it.
 
     channel:  connected to the page's process.
-    command:  the start of the command line that runs clusterctl.
-    show:     prints a command's output on the administrator's terminal.
+    command:  the command line that starts a worker.
+    show:     prints a line of progress on the administrator's terminal.
     on_done:  returns further facts for the page after a successful command, such as the new certificate's fingerprint.
     """
 
@@ -94,7 +95,7 @@ class SetupRequests:
 
     def _run(self, request: Create | Join) -> None:
         process = subprocess.Popen(
-            [*self._command, *request.words()],
+            self._command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -117,16 +118,15 @@ class SetupRequests:
             self._send({"status": status})
 
     def _forward(self, process: subprocess.Popen[bytes], request: Create | Join) -> None:
-        """Send the secret to the command, and its output to the page and, unless it only checks, to the terminal."""
+        """Send the request to the worker, and its messages to the page. Show them too, unless it only checks."""
         assert process.stdin is not None and process.stdout is not None
         with contextlib.suppress(BrokenPipeError, ValueError):  # closed already, if this continues after Ctrl-C
-            process.stdin.write(request.input.encode())
+            process.stdin.write(Order(request.kind, secret=request.model_dump_json()).encode())
             process.stdin.close()
         for line in process.stdout:
-            text = line.decode("utf-8", "replace")
-            self._send({"output": text})
-            if not request.dry_run:
-                self._show(text)
+            self._send({"output": line.decode("utf-8", "replace")})
+            if not request.dry_run and "text" in (message := decode(line)):
+                self._show(str(Line(message["kind"], message["text"])))
 
     def _send(self, answer: Mapping[str, Any]) -> None:
         """Send an answer. If the page has ended, nobody reads it, but the command continues."""

@@ -71,16 +71,8 @@ class ChangePages:
             about = {"title": dialog.title, "back": dialog.back, "form": form_address}
             # With an id, the command would report the refusal of a read-only node as an unknown outcome.
             ident = await cluster.new_operation_id() if dialog.repeatable and status["store"]["writable"] else ""
-            words = dialog.words_without_terminal(dry_run=False, operation_id=ident)
-            command = self._commands.start(
-                caller,
-                words,
-                dialog.line,
-                secret=dialog.secret,
-                about=about,
-                repeatable=bool(ident),
-                unlimited=dialog.unlimited,
-            )
+            order = dialog.order(dry_run=False, operation_id=ident)
+            command = self._commands.start(caller, order, dialog.line, about=about, unlimited=dialog.unlimited)
             response = RedirectResponse(f"/commands/{command.id}", 303)
             hide_last(response, status)
             return response
@@ -89,8 +81,7 @@ class ChangePages:
         preview = None
         may_change = "write" in (await cluster.connect()).may  # other users would only see that it is denied
         if dialog.previews and dialog.is_complete and may_change and not refreshed:
-            words = dialog.words_without_terminal(dry_run=True)
-            preview = await while_connected(request, self._commands.run(caller, words, secret=dialog.secret))
+            preview = await while_connected(request, self._commands.run(caller, dialog.order(dry_run=True)))
         return {
             "dialog": dialog,
             "error": None,
@@ -104,7 +95,7 @@ class ChangePages:
     ) -> Mapping[str, Any] | Response:
         """Run a command that creates a secret, and show the secret. If it fails, show the form with the reason."""
         try:
-            answer = await self._commands.ask(caller, dialog.words_without_terminal(dry_run=False))
+            answer = await self._commands.ask(caller, dialog.order(dry_run=False))
         except ClientError as error:
             return {"dialog": dialog, "error": error, "preview": None, "refreshed": False, "qualities": {}}
         shown = {"dialog": dialog, "secret": answer[dialog.reveals], "status": status, "user": caller.name}
@@ -130,8 +121,6 @@ class ChangePages:
         caller = await caller_of(request, cluster)
         command = self._commands.find(request.path_params["id"], caller.name)
         if request.method == "POST" and command.again and command.may_have_happened:
-            command = self._commands.start(
-                caller, command.again, command.line, about=command.about, repeatable=True, asked=True
-            )
+            command = self._commands.start(caller, command.again, command.line, about=command.about, asked=True)
             return RedirectResponse(f"/commands/{command.id}", 303)
         return {"command": command}

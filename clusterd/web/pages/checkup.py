@@ -14,8 +14,9 @@ from starlette.responses import RedirectResponse, Response
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
 from clusterd.health.problems import CHECK_TITLES
-from clusterd.web.commands import Commands, read_answer
+from clusterd.web.commands import Commands
 from clusterd.web.pages.change import caller_of
+from clusterd.web.worker.messages import Order
 
 _ORDER = {"problem": 0, "warning": 1, "ok": 2}
 
@@ -29,7 +30,7 @@ class CheckPages:
     async def start(self, request: Request, cluster: AsyncClient, _: Status) -> Response:
         (await cluster.connect()).check_change({})
         caller = await caller_of(request, cluster)
-        command = self._commands.start(caller, ["doctor", "--json"], "clusterctl doctor")
+        command = self._commands.start(caller, Order("doctor", words=["doctor", "--json"]), "clusterctl doctor")
         return RedirectResponse(f"/checks/{command.id}", 303)
 
     async def load(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
@@ -37,7 +38,7 @@ class CheckPages:
         command = self._commands.find(request.path_params["id"], (await cluster.connect()).user)
         if command.status is None:
             return {"command": command, "found": None, "skipped": {}}
-        answer = read_answer(command)["checks"]
+        answer = command.read_result()["checks"]
         checks = [{**one, "name": CHECK_TITLES.get(one["name"], one["name"])} for one in answer]
         found = sorted((one for one in checks if one["state"]), key=lambda one: _ORDER.get(one["state"], 0))
         return {"command": command, "found": found, "skipped": _group_skipped(checks)}

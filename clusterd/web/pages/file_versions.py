@@ -1,4 +1,4 @@
-"""Compares an earlier version of a file with the current one, with `clusterctl fs diff`."""
+"""Compares an earlier version of a file with the current one, as `clusterctl fs diff` does."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from clusterd.web.commands import Commands
 from clusterd.web.pages.change import caller_of
 from clusterd.web.requests import while_connected
 from clusterd.web.tree_paths import describe_place, fs_command, is_secret, tree_path
+from clusterd.web.worker.messages import Order
 
 _CHANGES = 1000
 
@@ -28,11 +29,11 @@ class FileVersions:
         if not (since.isascii() and since.isdigit() and len(since) < 20):
             raise UsageError("the revision is not a number")
         await _refuse_private_past(cluster, path, int(since))
-        words = ["fs", "diff", f"--revision={since}", "--", path]
+        order = Order("fs diff", {"PATH": path, "--revision": since})
         refreshed = "x-parts" in request.headers  # the comparison is not repeated while the page is open
         difference = None
         if not refreshed:
-            comparing = self._commands.run(await caller_of(request, cluster), words)
+            comparing = self._commands.run(await caller_of(request, cluster), order)
             difference = await while_connected(request, comparing)
         return {
             **describe_place(path),

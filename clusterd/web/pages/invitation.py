@@ -15,6 +15,7 @@ from clusterd.control.responses.status import Status
 from clusterd.web.commands import Commands
 from clusterd.web.invitations import Invitation, Invitations
 from clusterd.web.pages.change import caller_of
+from clusterd.web.worker.messages import Order
 
 FOLDER = "/invitations"
 
@@ -30,15 +31,14 @@ class InvitationPages:
         (await cluster.connect()).check_change({})
         caller = await caller_of(request, cluster)
         port = request.scope["server"][1]  # that of this service, even if the browser uses a proxy
-        made = await self._commands.ask(caller, ["join-token"])
-        info = await self._commands.ask(caller, ["join-info", f"--port={port}"])
+        made = await self._commands.ask(caller, Order("node invite", {"--port": str(port)}))
         invitation = Invitation(
             user=caller.name,
             token=made["token"],
             expires=made["expires"],
             address=format_member(made["address"], port),
-            fingerprint=info["fingerprint"],
-            join_info=info["join_info"],
+            fingerprint=made["fingerprint"],
+            join_info=made["join_info"],
             members=frozenset(node["id"] for node in status["nodes"]),
         )
         self._invitations.add(invitation)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Mapping
 from typing import Any
@@ -18,6 +17,7 @@ from clusterd.web.certificate_clients import find_own, read_token_uses
 from clusterd.web.commands import Caller, Commands
 from clusterd.web.pages.change import caller_of
 from clusterd.web.settings import SettingValue, read_settings
+from clusterd.web.worker.messages import Order
 
 
 class OptionsPage:
@@ -41,12 +41,10 @@ class OptionsPage:
     async def _read_accounts(self, caller: Caller) -> Mapping[str, Any]:
         """Return the users and API tokens, or the error of the command that lists them."""
         try:
-            users, tokens = await asyncio.gather(
-                self._commands.ask(caller, ["user", "list"]), self._commands.ask(caller, ["api-token", "list"])
-            )
+            accounts = await self._commands.ask(caller, Order("user list"))
         except ClientError as error:
             return {"users": [], "tokens": [], "error": error}
-        return {**users, **tokens, "error": None}
+        return {**accounts, "error": None}
 
 
 async def _read_settings(cluster: AsyncClient, status: Status) -> tuple[SettingValue, ...]:

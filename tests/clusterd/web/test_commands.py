@@ -6,7 +6,6 @@ import asyncio
 import errno
 import os
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +19,11 @@ from clusterd.web.callers import COOKIE
 from clusterd.web.commands import MAX_RUNNING, Caller, Command, Commands
 from clusterd.web.pages.login import LoginPage
 from clusterd.web.requests import while_connected
+from clusterd.web.worker.messages import Line, Order
 
 ONE = "1a-" + "a" * 16
 """The name of a session."""
+ORDER = Order("user list")
 ANNA, BERND = (Caller(name, f"{name}:0:signed", "10.0.0.9") for name in ("anna", "bernd"))
 
 
@@ -43,7 +44,7 @@ class Endless(Commands):
         self.changed = asyncio.Event()
 
     async def _run(
-        self, command: Command, caller: Caller, words: Sequence[str], secret: str, timeout: float, last: float = 0.0
+        self, command: Command, caller: Caller, order: Order, timeout: float | None, last: float = 0.0
     ) -> None:
         self.running.append(caller.name)
         self.changed.set()
@@ -55,7 +56,7 @@ class Endless(Commands):
 
 async def test_a_user_with_many_previews_does_not_delay_others():
     commands = Endless()
-    tasks = [asyncio.create_task(commands.run(one, [])) for one in (*[ANNA] * MAX_RUNNING, BERND)]
+    tasks = [asyncio.create_task(commands.run(one, ORDER)) for one in (*[ANNA] * MAX_RUNNING, BERND)]
     async with asyncio.timeout(10):
         while "bernd" not in commands.running:
             commands.changed.clear()
@@ -73,7 +74,7 @@ async def test_a_preview_ends_if_the_browser_disconnects():
         return {"type": "http.disconnect"}
 
     with pytest.raises(UsageError, match="disconnected"):
-        await while_connected(Request({"type": "http"}, receive), commands.run(ANNA, []))
+        await while_connected(Request({"type": "http"}, receive), commands.run(ANNA, ORDER))
     assert not commands.running
 
 
@@ -88,7 +89,7 @@ async def test_a_logout_leaves_a_running_command_its_session():
 
     started, renewed, other = (f"anna:{ticket}:signed" for ticket in (f"1a:{ONE}", f"2a:{ONE}", "2a:2a-" + "b" * 16))
     page = LoginPage(Service(), commands, no_names)
-    command = commands.start(Caller("anna", started, ""), [], "")
+    command = commands.start(Caller("anna", started, ""), ORDER, "")
     (running,) = commands.running_in(started)
     for ticket in (renewed, other):
         await page.log_out(Request({"type": "http", "headers": [(b"cookie", f"{COOKIE}={ticket}".encode())]}))
@@ -106,7 +107,7 @@ async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: 
         async def end_session(self, ticket: str, address: str) -> Any:
             ended.set()
 
-    commands.start(ANNA, [], "")
+    commands.start(ANNA, ORDER, "")
     request = Request({"type": "http", "headers": [(b"cookie", f"{COOKIE}={ANNA.credential}".encode())]})
     await LoginPage(Service(), commands, no_names).log_out(request)
     await asyncio.wait_for(ended.wait(), 5)
@@ -115,7 +116,7 @@ async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: 
 
 async def test_without_a_session_only_its_own_recent_commands_are_shown():
     commands, ticket = Endless(), f"anna:1a:{ONE}:signed"
-    command = commands.start(Caller("anna", ticket, ""), [], "")
+    command = commands.start(Caller("anna", ticket, ""), ORDER, "")
     assert commands.find_last(command.id, f"anna:2a:{ONE}:renewed") is command
     assert [commands.find_last(command.id, other) for other in ("", ANNA.credential)] == [None, None]
     command.started -= web_commands.LAST_SHOWN + 1
@@ -128,23 +129,37 @@ async def test_a_command_that_cannot_be_started_has_failed(monkeypatch: pytest.M
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", refuse)
-    command = await Commands("/nowhere", ignore).run(ANNA, ["status"])
-    assert command.status == 1 and "cannot be started" in command.lines[0]
+    command = await Commands("/nowhere", ignore).run(ANNA, ORDER)
+    assert command.status == 1 and "cannot be started" in command.lines[0].text
 
 
 async def test_a_command_finishes_its_change_when_the_service_stops(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
     """The page cannot show its output any more."""
     script = "import pathlib, sys, time; print('begun', flush=True); time.sleep(0.2); pathlib.Path(sys.argv[1]).touch()"
-    monkeypatch.setattr(web_commands, "module_command", lambda _: [sys.executable, "-c", script])
+    monkeypatch.setattr(
+        web_commands, "module_command", lambda _: [sys.executable, "-c", script, str(tmp_path / "done")]
+    )
     begun = asyncio.Event()
 
     async def notify() -> None:
         begun.set()
 
     commands = Commands("/nowhere", notify)
-    command = commands.start(ANNA, [str(tmp_path / "done")], "")
+    command = commands.start(ANNA, ORDER, "")
     (running,) = commands.running_in(ANNA.credential)
     await begun.wait()
     running.cancel()
     await asyncio.wait([running])
     assert (tmp_path / "done").exists() and command.status == 0
+
+
+def test_only_messages_count_as_steps_or_results():
+    """Other output, such as a traceback, is shown as it is. The result arrives even after too much progress."""
+    command = Command("anna", "", {})
+    for line in (b'{"kind": "ok", "text": "done"}\n', b"ok  {broken\n", b"{broken\n"):
+        command.receive(line)
+    assert command.lines == [Line("ok", "done"), Line("plain", "ok  {broken"), Line("plain", "{broken")]
+    for line in (*[b"x" * 50000] * 3, b'{"result": {"token": "t"}}'):
+        command.receive(line)
+    assert sum(len(line.text) for line in command.lines) <= web_commands.MAX_OUTPUT
+    assert command.read_result() == {"token": "t"}

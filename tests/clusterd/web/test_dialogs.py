@@ -66,8 +66,8 @@ def test_a_value_is_never_read_as_an_option():
 def test_a_secret_is_not_part_of_the_command_line():
     dialog = make_dialog(Field("K"), Field("--token-file", type="secret"))
     filled = dialog.filled({"K": "1", "--token-file": "hidden"}, submitted=True)
-    assert "hidden" not in filled.line + " ".join(filled.words_without_terminal(dry_run=True))
-    assert filled.secret == "hidden" and "--token-file=-" in filled.words_without_terminal(dry_run=False)
+    assert "hidden" not in filled.line + repr(filled.order(dry_run=True))
+    assert filled.order(dry_run=False).secret == "hidden"
 
 
 def test_a_value_that_is_not_in_the_list_counts_as_none():
@@ -77,7 +77,7 @@ def test_a_value_that_is_not_in_the_list_counts_as_none():
 
 def test_a_preview_shows_the_effect_and_changes_nothing(node: ServedNode):
     page = Browser(node.path).get("/change/votes?NODE=n2")
-    assert "clusterctl set-votes n2 1" in page.text and 'class="output"' in page.text
+    assert "clusterctl node set n2 --votes 1" in page.text and 'class="output"' in page.text
 
 
 def test_an_open_dialog_is_refreshed_without_another_preview(node: ServedNode):
@@ -92,7 +92,7 @@ def test_no_process_starts_for_the_preview_of_a_viewer(node: ServedNode):
 
 @pytest.mark.parametrize("button", [{}, {"run": "yes"}])
 def test_a_value_that_no_command_line_can_contain_is_refused(node: ServedNode, button: dict[str, str]):
-    values = {"--node": "n2", "NEW": "a\0b", **button}
+    values = {"NODE": "n2", "NEW": "a\0b", **button}
     assert Browser(node.path).post("/change/rename-node", data=values).status_code == 400
 
 

@@ -46,4 +46,4 @@ def test_a_new_address_is_chosen_from_those_of_the_node(node: ServedNode):
     rows = [["eth0", "127.77.0.1", 24], ["eth4", "127.77.4.1", 24]]
     node.backend.values[ADDRESSES] = json.dumps(rows).encode()
     text = Browser(node.path).get("/change/address?NODE=n1").text
-    assert re.findall(r'name="ADDR" value="([^"]*)"', text) == ["127.77.4.1"] and "now 127.77.1.1" in text
+    assert re.findall(r'name="--address" value="([^"]*)"', text) == ["127.77.4.1"] and "now 127.77.1.1" in text

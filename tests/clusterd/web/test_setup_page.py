@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
@@ -52,8 +53,8 @@ class FakeRoot:
             return NETWORKS
         self.requests.append(request)
         assert on_output is not None
-        await on_output(f"ok  {request.kind}\n")
-        if "fails" in request.words():
+        await on_output(json.dumps({"kind": "ok", "text": request.kind}))
+        if "fails" in request.shown_words():
             return {"status": 1}
         once = "secret" if isinstance(request, Create) else ""
         return {"status": 0} if request.dry_run else {"status": 0, "certificate": "AB:CD", "once": once, "cluster": "c"}
@@ -118,8 +119,8 @@ def test_r040_the_chosen_networks_become_links(site: SetupSite):
     assert site.browser.post("/create", data={**form, "run": "yes"}).headers["location"] == "/progress"
     site.browser.get("/progress")
     checked, created = site.root.requests
-    assert checked.dry_run and not checked.input, "a preview needs no password"
-    assert (created.dry_run, created.input) == (False, "long\n")
+    assert checked.dry_run and not checked.password, "a preview needs no password"
+    assert (created.dry_run, created.password) == (False, "long")
 
 
 def test_two_networks_cannot_be_the_same_link(site: SetupSite):
@@ -161,8 +162,7 @@ def test_the_code_reaches_the_command_only_on_its_standard_input(site: SetupSite
     form = {"invitation": "fails", "password": "copper-kettle-41", "code": "081 804"}
     assert "081" not in site.browser.post("/join", data=form).text
     (request,) = site.root.requests
-    assert request.input == "copper-kettle-41\n081804\n"
-    assert request.words()[-5:] == ["--password-file", "-", "--code-file", "-", "--dry-run"]
+    assert (request.secret, request.code, request.dry_run) == ("copper-kettle-41", "081804", True)
 
 
 def test_r079_a_joining_host_can_choose_its_links(site: SetupSite):

@@ -18,10 +18,13 @@ from clusterd.web.new_host.setup_requests import SetupRequests
 TOKEN = "AS6L2VA5CBQDNPEDIVVJILZO7M.NV2ZDQ4YIJYROGP2"
 FAKE = """
 import json, sys
-print(json.dumps({"words": sys.argv[1:], "input": sys.stdin.readline()}), flush=True)
-sys.exit("fails" in sys.argv)
+order = json.loads(sys.stdin.readline())
+request = json.loads(order["secret"])
+text = request.get("name", "")
+print(json.dumps({"kind": "ok", "text": text, "argv": sys.argv[1:], "order": order, "request": request}), flush=True)
+sys.exit(text == "fails")
 """
-"""Stands for clusterctl: prints its arguments and its input, and fails for the cluster `fails`."""
+"""Stands for the worker: reports its arguments and its order, and fails for the cluster `fails`."""
 
 
 class RootSide:
@@ -100,10 +103,8 @@ def test_a_secret_is_not_part_of_the_command_line(root: RootSide):
     links = {"0": {"address": "10.0.0.2"}, "1": {"address": "10.1.0.2", "priority": 7}}
     join = {"kind": "join", "member": "10.0.0.1", "secret": TOKEN, "links": links, "dry_run": True}
     (printed,), _ = root.ask(join)
-    options = ["--link0", "10.0.0.2", "--link1", "10.1.0.2,priority=7", "--token-file", "-", "--dry-run"]
-    assert printed == {"words": ["add", "10.0.0.1", *options], "input": f"{TOKEN}\n"}
-    (printed,), _ = root.ask({**join, "secret": "copper-kettle-41", "links": {}})
-    assert printed["words"] == ["add", "10.0.0.1", "--password-file", "-", "--dry-run"]
+    assert (printed["argv"], printed["order"]["workflow"]) == ([], "join")
+    assert (printed["request"]["secret"], printed["request"]["links"]["1"]) == (TOKEN, links["1"])
 
 
 def test_a_host_creates_or_joins_only_one_cluster(root: RootSide):
@@ -111,7 +112,7 @@ def test_a_host_creates_or_joins_only_one_cluster(root: RootSide):
     assert root.ask({"kind": "create", "name": "fails"})[1] == {"status": 1}
     assert root.ask({"kind": "create", "name": "prod"})[1] == {"status": 0, "kind": "create"}
     assert root.ask({"kind": "create", "name": "prod"}) == ([], {"error": "this host is already in a cluster"})
-    assert [json.loads(line)["words"][1] for line in root.shown] == ["fails", "prod"]
+    assert root.shown == ["ok  fails", "ok  prod"]
 
 
 def test_many_requests_run_one_after_the_other(root: RootSide):
@@ -119,7 +120,7 @@ def test_many_requests_run_one_after_the_other(root: RootSide):
     for number in range(5):
         root.send({"kind": "create", "name": f"prod{number}", "dry_run": True})
     (printed,), _ = root.ask({"kind": "create", "name": "last", "dry_run": True})
-    assert printed["words"][1] == "prod0"
+    assert printed["text"] == "prod0"
 
 
 def test_a_page_that_sends_too_much_is_closed(root: RootSide):
@@ -150,4 +151,4 @@ def test_a_command_finishes_without_its_page():
     side.page.recv(10)
     side.page.shutdown(socket.SHUT_RDWR)
     assert side.has_ended()
-    assert side.requests.done is not None and "".join(side.shown).endswith("two\n")
+    assert side.requests.done is not None and "".join(side.shown).endswith("two")

@@ -123,7 +123,7 @@ def test_the_web_interface_works_without_rights_of_its_own(served: UnitHost) -> 
         assert text in served.sh(f"{browser} {address}/{page}").stdout, page
     name = json.loads(served.host.run(served.ctl, "status", "--json").stdout)["node"]["name"]
     preview = served.sh(f"{browser} '{address}/change/remove-node?NODE={name}&--leave=yes'").stdout
-    assert f"{name} is this node, which cannot remove itself" in preview  # printed by `clusterctl`
+    assert f"{name} is this node, which cannot remove itself" in preview  # reported by the worker
 
 
 @pytest.mark.system

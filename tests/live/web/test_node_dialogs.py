@@ -50,10 +50,10 @@ def change(browser: Browser, dialog: str, **form: str) -> str:
 
 def test_votes_addresses_names_and_the_nodelist_are_changed(browser: Browser, three: Cluster) -> None:
     """A dead node is removed without options."""
-    change(browser, "votes", NODE="n1", V="2")
+    change(browser, "votes", NODE="n1", **{"--votes": "2"})
     other = three.status(1)["nodes"][1]["addresses"][1].replace(".1.2", ".5.2")  # of the lab's unused link 5
-    change(browser, "address", NODE="n2", ADDR=other, **{"--link": "1"})
-    change(browser, "rename-node", **{"--node": "n2", "NEW": "hp2"})
+    change(browser, "address", NODE="n2", **{"--link": "1", "--address": other})
+    change(browser, "rename-node", NODE="n2", NEW="hp2")
     change(browser, "rename-cluster", **{"--cluster": "prod"})
     three.kill(3)
     wait_until(lambda: three.members(1) == [1, 2], "n3 is offline")

@@ -1,0 +1,28 @@
+"""Corrects the errors of a whole workflow, for all programs that run one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from clusterd.client.errors import ClientError, Failed, OutcomeUnknown, changes
+
+_UNCHANGED = ("NO_DAEMON", "NO_QUORUM", "TIMEOUT")  # errors that promise that nothing was changed
+
+
+@contextmanager
+def explain_errors() -> Iterator[None]:
+    """Raise local errors as ClientError, and withdraw a promise of no change if an earlier step has made one."""
+    before = changes.made
+    try:
+        yield
+    except ClientError as error:
+        if error.code in _UNCHANGED and changes.made != before:
+            hint = "earlier steps of this command have made changes: check the result before running it again"
+            raise OutcomeUnknown(error.message, hint, error.node) from error
+        raise
+    except BrokenPipeError:
+        raise
+    except OSError as error:  # from a local file: no permission, disk full
+        where = f"{error.filename}: " if error.filename else ""
+        raise Failed(f"{where}{error.strerror or error}") from error

@@ -1,0 +1,58 @@
+"""Defines the messages between a page and its worker. Each is one line of JSON.
+
+The worker reads one Order from standard input, so no secret appears in its arguments. It writes any number of lines
+{"kind", "text"} to standard output, then {"result"} or {"error"}. Its exit status is that of the same command.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any, NamedTuple
+
+MAX_OUTPUT = 64 * 1024
+"""Characters of progress that a page shows."""
+_MARKS = {"ok": "ok  ", "warning": "!!  "}
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """The work for one worker.
+
+    workflow:     the words of the command that does the same, such as `link add`.
+    values:       the command's arguments and options by name, such as `NODE` and `--priority`. They are unchecked.
+    secret:       a password or a token.
+    operation_id: makes it safe to repeat a change whose outcome is unknown.
+    words:        the whole command line, if the worker's table lacks the workflow (clusterd/cli/for_pages.py).
+    """
+
+    workflow: str
+    values: Mapping[str, str] = field(default_factory=dict)
+    secret: str = field(default="", repr=False)
+    dry_run: bool = False
+    operation_id: str = ""
+    words: Sequence[str] = ()
+
+    def encode(self) -> bytes:
+        return json.dumps(asdict(self)).encode() + b"\n"
+
+
+class Line(NamedTuple):
+    """A line of progress. kind: ok for a step, warning, error, plain, or added and removed in a diff."""
+
+    kind: str
+    text: str
+
+    def __str__(self) -> str:
+        return _MARKS.get(self.kind, "") + self.text
+
+
+def decode(line: bytes) -> dict[str, Any]:
+    """Return a worker's message. Anything else, such as a line of a traceback, becomes a plain line."""
+    try:
+        if line.startswith(b"{"):
+            return dict(json.loads(line))
+    except ValueError:
+        pass
+    return {"kind": "plain", "text": line.decode(errors="replace").rstrip("\r\n")}

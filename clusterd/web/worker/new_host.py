@@ -1,0 +1,68 @@
+"""Creates or joins a cluster for the setup page. The order's secret is the whole request, which root has checked."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from clusterd.admin import join_info, new_cluster, new_node
+from clusterd.admin.membership import NodeOptions
+from clusterd.admin.names import LinkAddress
+from clusterd.auth import tokens
+from clusterd.auth.password import find_weakness
+from clusterd.client import Denied, UsageError
+from clusterd.state.node_paths import node_paths
+from clusterd.web.new_host.host_requests import Create, Join, read_request
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from clusterd.web.worker.job import Job
+
+
+def set_up_host(job: Job) -> dict[str, Any]:
+    """Run the request's workflow on this host's default files."""
+    request, paths = read_request(job.order.secret.encode()), node_paths(None, None, job.client.path)
+    assert isinstance(request, Create | Join)
+    links = {link: LinkAddress(own.address, own.priority) for link, own in request.links.items()}
+    node, dry_run = NodeOptions(links, None, None), request.dry_run
+    if isinstance(request, Join):
+        paths.check_permission()
+        member = join_info.decode(request.member)
+        member = member._replace(fingerprint=request.fingerprint or member.fingerprint)
+        answers = _Answers(request)
+        result = new_node.join_cluster(paths, member, node, answers, force=request.force, dry_run=dry_run, report=job)
+        state = "is already in" if not result["changed"] else "would join" if dry_run else "is now a member of"
+        job.note(f"{result['node']['name']} {state} cluster {result['cluster']}")
+        return result
+
+    def get_password(known_names: Collection[str], is_new: bool) -> str:
+        if request.password and (weakness := find_weakness(request.password, known_names)):
+            raise UsageError(weakness, "use several random words or random characters")
+        return request.password
+
+    result = new_cluster.create_cluster(
+        paths, request.name, node, get_password=get_password, choose_address=None, dry_run=dry_run, report=job
+    )
+    job.note(result.get("text") or f"Cluster {request.name} is running on {result['node']['name']}.")
+    return result
+
+
+@dataclass(frozen=True)
+class _Answers:
+    """Answers the questions of a join (new_node.JoinQuestions) from the form."""
+
+    request: Join
+
+    def get_secret(self, member: join_info.JoinInfo) -> tuple[str, str]:
+        token = self.request.secret.strip().upper()
+        return token if tokens.is_token(token) else self.request.secret, self.request.code
+
+    def get_code(self, refusal: Denied) -> str:
+        raise Denied(refusal.message, "enter the code from the authenticator app of `admin`") from None
+
+    def trust_fingerprint(self, member: join_info.JoinInfo, fingerprint: str) -> bool:
+        raise Denied(
+            f"cannot verify the certificate of {member.address}: its fingerprint is {fingerprint}",
+            "use an invitation, or enter the fingerprint that `clusterctl join-info` prints on that host",
+        )

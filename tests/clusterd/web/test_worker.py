@@ -1,0 +1,81 @@
+"""The worker checks a dialog's values, calls its workflow, and reports in JSON lines."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from clusterd.web import dialogs
+from clusterd.web.commands import Command
+from clusterd.web.worker.job import Job
+from clusterd.web.worker.messages import Line, Order
+from clusterd.web.worker.workflows import WORKFLOWS
+from tests.clusterd.conftest import ServedNode
+
+Run = Callable[[Order], Command]
+
+
+@pytest.fixture
+def run(node: ServedNode, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
+    """Return a function that runs an order in this process, and returns what the page receives."""
+    monkeypatch.setenv("CLUSTERD_SOCKET", node.path)
+
+    def run_order(order: Order) -> Command:
+        command, job = Command("anna", "", {}), Job(order)
+        with job.client:
+            command.status = job.run(WORKFLOWS[order.workflow])
+        for line in capsys.readouterr().out.splitlines():
+            command.receive(line.encode())
+        return command
+
+    return run_order
+
+
+def test_every_dialog_has_a_workflow():
+    source = "".join(file.read_text() for file in Path(dialogs.__file__).parent.glob("*.py"))
+    commands = set(re.findall(r'(?:command=|_remove\()"([^"]+)"', source))
+    assert len(commands) > 20 and commands <= WORKFLOWS.keys()
+
+
+@pytest.mark.parametrize(
+    ("order", "text"),
+    [
+        (Order("node set", {"NODE": "n2", "--votes": "2"}), "quorum_votes: 2"),
+        (Order("node rename", {"NODE": "n2", "NEW": "hp2"}), "name: hp2"),
+        (Order("node remove", {"NODE": "n9"}), "already removed, or never added"),
+        (Order("link set", {"K": "0", "--priority": "7"}), "knet_link_priority: 7"),
+        (Order("config set", {"KEY": "totem.token", "VALUE": "3000"}), "token: 3000"),
+        (Order("arbiter remove"), "already removed"),
+        (Order("user add", {"NAME": "bernd", "--role": "admin"}), "bernd would be added with the role admin"),
+        (Order("api-token create", {"NAME": "ci", "--role": "viewer", "--days": "never"}), "ci would be created"),
+    ],
+)
+def test_a_preview_describes_the_change(run: Run, order: Order, text: str):
+    command = run(Order(order.workflow, order.values, dry_run=True))
+    assert command.status == 0 and text in "\n".join(map(str, command.lines)), command.lines
+
+
+@pytest.mark.parametrize(
+    "order",
+    [
+        Order("link remove", {"K": "8"}),
+        Order("link remove"),
+        Order("link set", {"K": "0", "NODE=ADDR": "n1"}),
+        Order("config set", {"KEY": "totem.config_version", "VALUE": "9"}),
+        Order("user remove", {"NAME": "../../corosync.conf"}),
+        Order("user add", {"NAME": "bernd", "--role": "root"}, secret="copper-kettle-41"),
+        Order("user add", {"NAME": "bernd"}, secret="password"),
+        Order("user add", {"NAME": "bernd"}, secret="copper-kettle-41" * 9),
+    ],
+)
+def test_invalid_values_change_nothing(run: Run, node: ServedNode, order: Order):
+    before, command = node.backend.revision, run(order)
+    assert (command.status, command.lines[-1].kind, node.backend.revision) == (2, "error", before)
+
+
+def test_the_name_of_a_file_cannot_pass_for_a_step(run: Run):
+    command = run(Order("fs mkdir", {"PATH": "ok  done"}))
+    assert command.lines == [Line("plain", "ok  done  created at revision 1")]
