@@ -77,7 +77,7 @@ guests.code := guests
 guests.minutes := 7
 
 web.tests := tests/live/web
-web.code := clusterd/web clusterd/auth clusterd/cli/web
+web.code := clusterd/web clusterd/auth clusterd/cli/access clusterd/admin/accounts.py
 web.minutes := 5
 
 install.tests := tests/live/install

@@ -151,7 +151,7 @@ COMMANDS: dict[str, str | Group] = {
     ),
     "certificate": Group(
         "Use your own certificates for HTTPS.",
-        {"set": ".web.certificate:set_", "show": ".web.certificate:show", "remove": ".web.certificate:remove"},
+        {"set": ".access.certificate:set_", "show": ".access.certificate:show", "remove": ".access.certificate:remove"},
     ),
     "update": Group("Update the nodes, one after the other.", {"status": ".status.update:status"}),
     "explain": Group(

@@ -1,1 +1,1 @@
-"""Commands that give people and programs access to the web interface."""
+"""Commands for the web interface: its address, users, API tokens and certificates."""

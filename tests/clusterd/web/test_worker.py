@@ -48,7 +48,7 @@ def test_every_dialog_has_a_workflow():
         (Order("node remove", {"NODE": "n9"}), "already removed, or never added"),
         (Order("link set", {"K": "0", "--priority": "7"}), "knet_link_priority: 7"),
         (Order("config set", {"KEY": "totem.token", "VALUE": "3000"}), "token: 3000"),
-        (Order("arbiter remove"), "already removed"),
+        (Order("arbiter remove"), "10.0.0.9 would be removed"),
         (Order("user add", {"NAME": "bernd", "--role": "admin"}), "bernd would be added with the role admin"),
         (Order("api-token create", {"NAME": "ci", "--role": "viewer", "--days": "never"}), "ci would be created"),
     ],

@@ -1,1 +1,0 @@
-"""Commands for the web interface and its users."""
