@@ -6,7 +6,7 @@ also waits until the remaining nodes can form a quorum from stores that are up t
 
 from __future__ import annotations
 
-import time
+import math
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +16,7 @@ from clusterd.client import Client, Conflict, Failed, NoQuorum, Timeout, UsageEr
 from clusterd.health.may_fail import describe_obstacle
 from clusterd.health.verdict import cluster_state
 from clusterd.host import disk_probe
+from clusterd.host.waiting import Deadline
 from quorum.what_if import QuorumForecast
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> dic
     with ExitStack() as held:
         _check_dlm(client)
         _check_disk(client, paths)
-        _wait_for_turn(client, held, None if timeout is None else time.monotonic() + timeout)
+        _wait_for_turn(client, held, Deadline(timeout))
         _check_dlm(client)  # the wait may have taken hours
         _check_disk(client, paths)
         started = service.restart(paths)
@@ -71,34 +72,32 @@ def _check_disk(client: Client, paths: NodePaths) -> None:
         raise Conflict(f"{text} ({error.message}); nothing was changed", hint) from None
 
 
-def _wait_for_turn(client: Client, held: ExitStack, deadline: float | None) -> None:
+def _wait_for_turn(client: Client, held: ExitStack, deadline: Deadline) -> None:
     """Take the lock, and wait until the cluster can do without this node. Without quorum, do nothing.
 
     held: keeps the lock until the daemon stops.
     Raises Timeout.
     """
     while _has_quorum(status := client.status()):
-        left = None if deadline is None else max(0.001, deadline - time.monotonic())
+        left = None if math.isinf(deadline.left) else max(0.001, deadline.left)
         lease = client.lease(LOCK, text="clusterctl node restart", wait=left)
         try:
             held.enter_context(lease)
         except NoQuorum as error:  # a quorate node whose store is read-only
-            if deadline is not None and time.monotonic() >= deadline:
+            if not deadline.sleep(_INTERVAL):
                 raise Timeout(f"{error.message}; nothing was changed", "run clusterctl status") from None
-            time.sleep(_INTERVAL)
             continue
         while not lease.lost:
             status = client.status()
             missing = find_missing(status, load_active_config(client, status["node"]["id"]).quorum)
             if not missing:
                 return
-            if deadline is not None and time.monotonic() >= deadline:
+            if not deadline.sleep(_INTERVAL):
                 text = f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}"
                 raise Timeout(
                     f"{text}; nothing was changed",
                     "see `clusterctl status`; to restart anyway, run `clusterctl stop` and `clusterctl start`",
                 )
-            time.sleep(_INTERVAL)
 
 
 def _has_quorum(status: Status) -> bool:

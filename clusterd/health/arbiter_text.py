@@ -11,6 +11,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from clusterd.text import label_list
 from quorum.device.status import EXPLANATIONS
 from transport.witness import Reason
 
@@ -69,7 +70,7 @@ def _vote(node: Mapping[str, Any]) -> str:
 
 
 def _ids(nodes: Sequence[int]) -> str:
-    return f"node{'s' * (len(nodes) != 1)} {', '.join(map(str, nodes))}"
+    return label_list("node", nodes, len(nodes))
 
 
 def _table(rows: Sequence[Sequence[str]]) -> list[str]:

@@ -18,6 +18,7 @@ from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoDaem
 from clusterd.control.codes import ARBITER
 from clusterd.host import extensions, kernel
 from clusterd.host.children import start_detached
+from clusterd.host.program import module_environment
 from clusterd.lab import cuts, files, layout, process, waiting
 from clusterd.lab.addresses import listen_for_browsers, reserve_base
 from clusterd.lab.layout import Lab, describe
@@ -187,13 +188,10 @@ def _start(lab: Lab, nodes: list[int]) -> None:
 
 def _spawn(lab: Lab, ident: int) -> None:
     """Start the keeper, which starts the daemon and remains its parent."""
-    import clusterd
     from clusterd.lab import keeper
 
     directory = lab.node_dir(ident)
-    source = os.path.dirname(os.path.dirname(os.path.abspath(str(clusterd.__file__))))
-    path = [source, *filter(None, [os.environ.get("PYTHONPATH")])]
-    environment = {**os.environ, cuts.ENVIRONMENT: lab.cuts_file, "PYTHONPATH": os.pathsep.join(path)}
+    environment = {**module_environment(), cuts.ENVIRONMENT: lab.cuts_file}
     web: list[socket.socket] = []
     try:
         if ident != ARBITER:

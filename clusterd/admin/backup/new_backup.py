@@ -15,6 +15,7 @@ from clusterd.admin.backup import archive, encryption, restored_tree, saving, si
 from clusterd.client import Client, Conflict, NoQuorum, UsageError
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.host import disk_probe
+from clusterd.host.pinning import pin
 
 KEYS = str(Path(CONFIG_FILE).with_name("backup-keys"))
 """The public keys for which backups are encrypted by default, one per line."""
@@ -121,17 +122,12 @@ def _read_keys(file: str) -> str:
     """Read a file of keys. The daemon's user can make KEYS a link to a device, which must not even be opened."""
     if file != KEYS:
         return Path(file).read_text()
-    descriptor = os.open(file, os.O_PATH | os.O_CLOEXEC)
-    try:
-        found = os.fstat(descriptor)
+    with pin(file, follow=True) as pinned:
+        found = pinned.stat()
         if not stat.S_ISREG(found.st_mode) or found.st_size > _MAX_KEYS:
             raise UsageError(f"{file}: not a regular file of at most 1 MiB", f"check it with ls -l {file}")
-        with Path(f"/proc/self/fd/{descriptor}").open() as opened:
+        with pinned.open() as opened:
             return opened.read(found.st_size)
-    except OSError as error:
-        raise OSError(error.errno, error.strerror, file) from None
-    finally:
-        os.close(descriptor)
 
 
 def _find_missing_writes(client: Client) -> list[str]:

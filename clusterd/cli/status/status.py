@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -17,6 +16,7 @@ from clusterd.cli.values import SECONDS
 from clusterd.client import Client, Missed, NoDaemon, Timeout
 from clusterd.client.protocol import DEFAULT_TIMEOUT
 from clusterd.control.codes import EXIT_STATUS, KEPT_EVENTS
+from clusterd.host.waiting import Deadline
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Event, Quorum
@@ -142,10 +142,10 @@ def _watch_quorum(ui: Terminal) -> int:
 @click.option("--timeout", metavar="S", type=SECONDS, help="give up after S seconds (exit 124); default: never")
 def wait_quorum(ui: Terminal, timeout: float | None) -> int:
     """Wait until the daemon responds and this node is quorate."""
-    deadline = time.monotonic() + timeout if timeout else math.inf
+    deadline = Deadline(timeout)
     client: Client | None = None
     reason = ""
-    while (left := deadline - time.monotonic()) > 0:
+    while left := deadline.left:
         try:
             client = client or ui.client()
             client.timeout = min(DEFAULT_TIMEOUT, left)
@@ -159,7 +159,7 @@ def wait_quorum(ui: Terminal, timeout: float | None) -> int:
                 not reason or error.reason != "silent" or left >= DEFAULT_TIMEOUT
             ):  # the last attempt may have been too short
                 reason = error.message
-        time.sleep(max(0.0, min(_POLL_INTERVAL, deadline - time.monotonic())))
+        deadline.sleep(_POLL_INTERVAL)
     raise Timeout(f"not quorate within {timeout:g} s: {reason}")
 
 

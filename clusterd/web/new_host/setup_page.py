@@ -14,7 +14,6 @@ import secrets
 import shutil
 import signal
 import socket
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypedDict
@@ -28,6 +27,7 @@ from clusterd.config.defaults import WEB_PORT
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.firewall.blocked_ports import find_blocked_ports
 from clusterd.host import interfaces, proxmox
+from clusterd.host.children import start_detached
 from clusterd.host.program import module_command
 from clusterd.host.sockets import listen
 from clusterd.state.node_paths import require_root
@@ -139,13 +139,10 @@ def _start(listening: socket.socket) -> socket.socket:
     rights = [f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups", "--no-new-privs"]
     program = *module_command("clusterd.web.new_host"), *map(str, descriptors)
     with theirs:
-        subprocess.Popen(
+        start_detached(  # it ends with this process, not with the terminal
             [keep, *rights, "--bounding-set=-all", "--inh-caps=-all", "--", *program],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
+            stderr=None,
             pass_fds=descriptors,
-            start_new_session=True,  # it ends with this process, not with the terminal
-            cwd="/",
             env=service_environment(),
             umask=0o077,
         )
