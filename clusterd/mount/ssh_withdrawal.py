@@ -6,6 +6,7 @@ import asyncio
 
 from clusterd.client import AsyncClient, ClientError
 from clusterd.host.ssh_copies import list_copies, plain_keys, read_copy, withdraw
+from clusterd.paths import LOCKS
 from transport.core import Log
 
 SETTLE = 2.0
@@ -21,7 +22,7 @@ async def follow(socket: str, log: Log) -> None:
                 revision = (await cluster.ls())["revision"]
                 await _compare(cluster, log)
                 async for change in cluster.watch("priv", revision, reconnect=False):
-                    if not change["path"].startswith("priv/lock"):
+                    if not change["path"].startswith(LOCKS):
                         await _compare(cluster, log)
         except OSError as error:
             if str(error) != problem:

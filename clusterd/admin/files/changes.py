@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
+from clusterd.paths import LEASES
+
 if TYPE_CHECKING:
     from clusterd.client import Client
     from clusterd.control.responses.files import Changed, Written
@@ -18,7 +20,7 @@ class WriteOptions(TypedDict, total=False):
 
 def put_locked(client: Client, path: str, data: bytes, lock: str, token: int, **write: Unpack[WriteOptions]) -> Written:
     """Write a file only if a lock still has this token. Raises Conflict otherwise."""
-    done = client.transaction([{"op": "put", "path": path, "data": data}], {f"priv/lease/{lock}": token}, **write)
+    done = client.transaction([{"op": "put", "path": path, "data": data}], {f"{LEASES}/{lock}": token}, **write)
     return {"path": path.strip("/"), "revision": done["revision"], "size": len(data), "durable_on": done["durable_on"]}
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.admin.backup import access
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
-from clusterd.paths import HELD_GUESTS, LEASES
+from clusterd.paths import HELD_GUESTS, LEASES, LOCKS
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
@@ -184,7 +184,7 @@ def exclusion_reason(path: str, named: Iterable[str]) -> str:
     """
     if path in ("corosync.conf", "corosync.conf.new") and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"
-    if path.startswith(("priv/lock/", "priv/lease/", f"{HELD_GUESTS}/")) or path == LEASES:
+    if path.startswith((f"{LOCKS}/", f"{LEASES}/", f"{HELD_GUESTS}/")) or path == LEASES:
         return "an old lock"
     if path not in named and not access.is_ordinary(path):
         return "it could bring back a revoked secret or right; to restore it, name its path in the command"
