@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from clusterd.client import Client, ClientError
+from clusterd.client import ClientError
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
     from clusterd.cli.terminal import Terminal
+    from clusterd.client import Client
 
 _COMPLETION_TIMEOUT = 0.5  # seconds to wait for the daemon
 
@@ -85,6 +86,8 @@ def _seconds(text: str) -> float:
 
 def completion_client(ui: Terminal) -> Client:
     """Return a client that gives up quickly, so that the shell does not hang."""
+    from clusterd.client import Client  # needs msgpack, which the host of an arbiter lacks
+
     return Client(ui.socket(), timeout=_COMPLETION_TIMEOUT)
 
 

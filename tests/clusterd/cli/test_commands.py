@@ -292,7 +292,8 @@ HEAVY = {"asyncio", "uvloop", "pydantic", "structlog", "cryptography", "cffi", "
         ("quorum", HEAVY | {"rich"}),
         ("fs put a Makefile", HEAVY | {"rich"}),
         ("status", HEAVY),
-        ("--help", HEAVY | {"rich", "clusterd.cli.status"}),
+        ("--help", HEAVY | {"rich", "msgpack", "clusterd.cli.status"}),
+        ("qnetd status", HEAVY | {"rich", "msgpack"}),  # the host of an arbiter lacks both
         ("nonsense", HEAVY | {"rich", "clusterd.cli.status"}),
     ],
 )
