@@ -59,7 +59,8 @@ def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcont
 
     Raises the errors of Client.configure and `wait_for_confirmation`.
     """
-    return wait_for_confirmation(client, client.configure(change.after.decode(), change.version), waiting)
+    active = client.configure(change.after.decode(), change.version, dry_run=False)
+    return wait_for_confirmation(client, active, waiting)
 
 
 def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Waiting) -> dict[str, Any]:
