@@ -9,6 +9,7 @@ import inspect
 import os
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from typing import Any
 
 import click
 
@@ -113,46 +114,46 @@ def clusterctl() -> Page:
 
 
 def clusterd() -> Page:
-    from clusterd.__main__ import command
-
     statuses = {
         "0": "stopped after leaving the ring cleanly",
         "1": "failed; see the log",
         "2": "invalid configuration; all errors are printed to standard error",
     }
+    command = _load_command("clusterd")
     return daemon_page("clusterd", "cluster membership, quorum and replicated files", command, statuses)
 
 
 def clusterd_mount() -> Page:
-    from clusterd.mount.__main__ import command
-
     statuses = {"0": "stopped or unmounted", "1": "failed", "2": "cannot mount at this directory"}
+    command = _load_command("clusterd.mount")
     return daemon_page("clusterd-mount", "mount the cluster's files in a directory", command, statuses)
 
 
 def clusterd_web() -> Page:
-    from clusterd.web.__main__ import command
-
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line"}
+    command = _load_command("clusterd.web")
     return daemon_page("clusterd-web", "web service through which hosts join a cluster", command, statuses)
 
 
 def clusterd_firewall() -> Page:
-    from clusterd.firewall.__main__ import command
-
     statuses = {"0": "stopped", "1": "failed; see the log", "2": "invalid command line, or no access to the firewall"}
+    command = _load_command("clusterd.firewall")
     return daemon_page("clusterd-firewall", "open the cluster's ports in this host's firewall", command, statuses)
 
 
 def clusterd_compat() -> Page:
-    from clusterd.compat.listener.__main__ import command
-
     statuses = {
         "0": "stopped",
         "1": "failed; see the log",
         "2": "invalid command line, or corosync or pmxcfs is running",
     }
+    command = _load_command("clusterd.compat.listener")
     return daemon_page("clusterd-compat", "let programs for corosync and pmxcfs use clusterd", command, statuses)
+
+
+def _load_command(package: str) -> Any:
+    """Return the click command of a service. Only writing the pages loads it: commands never use a service's code."""
+    return extensions.load(f"{package}.__main__:command")
 
 
 def daemon_page(name: str, about: str, command: click.Command, statuses: Mapping[str, str]) -> Page:
@@ -166,9 +167,9 @@ def daemon_page(name: str, about: str, command: click.Command, statuses: Mapping
 
 
 def clusterd_qnetd() -> Page:
-    from clusterd.host.local_arbiter import SOCKET
-    from clusterd.qnetd.__main__ import STATE_DIRECTORY, command
+    from clusterd.host.local_arbiter import SOCKET, STATE_DIRECTORY
 
+    command = _load_command("clusterd.qnetd")
     page = Page("clusterd-qnetd", SECTION, __version__, "arbiter for clusters that this host does not belong to")
     _add_service(page, command)
     page.heading("COMMANDS")

@@ -12,6 +12,7 @@ from clusterd.control import sockets
 from clusterd.control.client_errors import Failed, NoDaemon, from_wire
 from clusterd.host.deadlines import timed_out
 
+STATE_DIRECTORY = "/var/lib/clusterd-qnetd"
 SOCKET = "/run/clusterd-qnetd/clusterd-qnetd.sock"
 _TIMEOUT = 90.0
 """Seconds to wait for an answer. The arbiter may have to create a certificate on a small computer."""

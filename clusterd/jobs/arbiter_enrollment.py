@@ -29,6 +29,10 @@ COPY_TOKEN = "copy the whole token from `clusterd-qnetd invite`, which runs on t
 ENABLE_TLS = "remove `-s off` from the options of corosync-qnetd in /etc/default/corosync-qnetd, and restart it"
 
 
+class NoTls(Failed):
+    """An arbiter that does not offer TLS."""
+
+
 def enroll(
     host: str,
     port: int,
@@ -153,7 +157,7 @@ def _wall_clock() -> float:
 
 def _start_tls(connection: socket.socket, cluster: str) -> None:
     if _greet(connection, cluster) == Tls.UNSUPPORTED:
-        raise Failed("the arbiter does not offer TLS", ENABLE_TLS)
+        raise NoTls("the arbiter does not offer TLS", ENABLE_TLS)
     connection.sendall(encode(Message(MessageKind.STARTTLS, seq=2)))
 
 

@@ -12,13 +12,11 @@ from pathlib import Path
 
 import click
 
-from clusterd.host.local_arbiter import SOCKET
+from clusterd.host.local_arbiter import SOCKET, STATE_DIRECTORY
 from clusterd.host.log import configure_logging
 from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, version_option
 from clusterd.qnetd.commands import COMMANDS
 from quorum.device.types import DEFAULT_PORT
-
-STATE_DIRECTORY = "/var/lib/clusterd-qnetd"
 
 
 @click.group(

@@ -70,7 +70,7 @@ def _describe_repair(config: ClusterConfig, device: DeviceOptions, error: Client
         nodes = [next(iter(node.addresses.values())) for node in config.transport.nodes.values()]
         command = shlex.join(["corosync-qdevice-net-certutil", "-Q", "-n", config.cluster_name, device.host, *nodes])
         return f"to create them without a restart, run this on one node, with SSH access as root: {command}"
-    return error.hint if error.hint == arbiter_enrollment.ENABLE_TLS else "it must run and accept this certificate"
+    return error.hint if isinstance(error, arbiter_enrollment.NoTls) else "it must run and accept this certificate"
 
 
 def _set_up_hint(device: DeviceOptions) -> str:

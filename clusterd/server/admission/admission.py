@@ -39,11 +39,10 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
-from clusterd.control.responses.cluster import JoinCheck, Joined, TakenBack
+from clusterd.control.responses.cluster import JoinCheck, Joined, JoinProblem, TakenBack
 from clusterd.control.responses.network import ProbeRow, Probes, ProbeTarget
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import checks
-from clusterd.server.admission.checks import Problem
 from clusterd.server.admission.join_password import JoinPassword
 from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
@@ -172,7 +171,7 @@ class Admission:
                 }
                 for _, node in sorted(config.transport.nodes.items())
             ],
-            "problems": [{"message": problem.message, "forced": problem.forced} for problem in problems],
+            "problems": problems,
             "warnings": warnings,
         }
 
@@ -224,7 +223,7 @@ class Admission:
             await self._remove(host.name, "the host restarted its join")
         cluster, config = self._cluster, self._cluster.config
         problems, _ = checks.check_host(host, config, cluster.online, cluster.version, self._guests_of(host.name))
-        if against := [problem for problem in problems if not (force and problem.forced)]:
+        if against := [problem for problem in problems if not (force and problem["forced"])]:
             raise Refused("; ".join(_texts(against)))
         self._check_turn(host.name)
         node = checks.choose_id(config, host.nodeid, cluster.removed)
@@ -477,5 +476,5 @@ def _digest(ticket: str) -> str:
     return hashlib.sha256(f"clusterd ticket {ticket}".encode()).hexdigest()
 
 
-def _texts(problems: list[Problem]) -> list[str]:
-    return [problem.message + (" (--force overrides this)" if problem.forced else "") for problem in problems]
+def _texts(problems: list[JoinProblem]) -> list[str]:
+    return [problem["message"] + (" (--force overrides this)" if problem["forced"] else "") for problem in problems]

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.requests.joining import JoiningHost
+from clusterd.control.responses.cluster import JoinProblem
 from clusterd.text import join_first
 from transport.config import NodeConfig
 from transport.ids import MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
@@ -19,14 +19,6 @@ DEVICE_LEVEL = 3
 """The lowest store level (cfs/limits.py) of clusterd versions that support quorum devices."""
 CLOCK_WARNING, CLOCK_LIMIT = 1.0, 30.0
 """Clock differences in seconds that cause a warning and a refusal, respectively."""
-
-
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """A problem that prevents a host from joining. forced: True if `--force` overrides it."""
-
-    message: str
-    forced: bool = False
 
 
 def choose_id(config: ClusterConfig, wanted: NodeId | None, removed: Collection[NodeId]) -> NodeId:
@@ -47,7 +39,7 @@ def check_host(
     version: str,
     known: Collection[int] = (),
     before: NodeId = 0,
-) -> tuple[list[Problem], list[str]]:
+) -> tuple[list[JoinProblem], list[str]]:
     """Return the problems that prevent a host from joining, and the warnings.
 
     online:  the members of the cluster.
@@ -58,28 +50,28 @@ def check_host(
     if config.standalone:
         name = config.name_of(config.me)
         text = f"{name} is not in a cluster: run `clusterctl create NAME` on {name} first"
-        return [Problem(text)], []
+        return [_problem(text)], []
     nodes = [node for node in config.transport.nodes.values() if node.id != before]
     problems, warnings = _identity(host, nodes, online), list[str]()
     problems += _links(host, config, nodes)
     if abs(host.skew) >= CLOCK_LIMIT:
         problems.append(
-            Problem(f"{_clocks(host.skew)}: synchronize both clocks with the same time service", forced=True)
+            _problem(f"{_clocks(host.skew)}: synchronize both clocks with the same time service", forced=True)
         )
     elif abs(host.skew) >= CLOCK_WARNING:
         warnings.append(f"{_clocks(host.skew)}: synchronize both clocks with a time service")
     if new := sorted(set(host.guests) - set(known)):
         text = f"{host.name} has guests ({join_first(new, 5)}), whose ids may be in use in the cluster"
-        problems.append(Problem(f"{text}: back them up, remove them, and restore them under other ids", True))
+        problems.append(_problem(f"{text}: back them up, remove them, and restore them under other ids", True))
     if same := sorted(set(host.guests) & set(known)):
         text = f"{host.name} has guests ({join_first(same, 5)}) that the cluster already lists for {host.name}"
-        problems.append(Problem(f"{text}: with --force, the cluster's files replace this host's", True))
+        problems.append(_problem(f"{text}: with --force, the cluster's files replace this host's", True))
     if more := sorted(set(known) - set(host.guests)):
         text = f"the cluster's files contain guests of an earlier node {host.name} ({join_first(more, 5)})"
         warnings.append(f"{text}, which will belong to this host")
     if host.version.split(".")[:1] != version.split(".")[:1]:
         problems.append(
-            Problem(f"{host.name} runs clusterd {host.version}, but the cluster runs {version}: update the older one")
+            _problem(f"{host.name} runs clusterd {host.version}, but the cluster runs {version}: update the older one")
         )
     elif host.version != version:
         warnings.append(
@@ -88,33 +80,33 @@ def check_host(
     if config.quorum.two_node:
         text = "the cluster is configured for two nodes (two_node)"
         problems.append(
-            Problem(f"{text}: run `clusterctl config set quorum.two_node --unset` on one of its nodes first")
+            _problem(f"{text}: run `clusterctl config set quorum.two_node --unset` on one of its nodes first")
         )
     if config.quorum.device_address and host.level < DEVICE_LEVEL:
         text = f"{host.name} runs clusterd {host.version}, which does not support the cluster's quorum device"
-        problems.append(Problem(f"{text}: update it first"))
+        problems.append(_problem(f"{text}: update it first"))
     if len(config.transport.nodes) >= MAX_RING_MEMBERS:
-        problems.append(Problem(f"the cluster already has {MAX_RING_MEMBERS} nodes, which is the maximum"))
+        problems.append(_problem(f"the cluster already has {MAX_RING_MEMBERS} nodes, which is the maximum"))
     return problems, warnings
 
 
-def _identity(host: JoiningHost, nodes: Sequence[NodeConfig], online: Collection[NodeId]) -> list[Problem]:
+def _identity(host: JoiningHost, nodes: Sequence[NodeConfig], online: Collection[NodeId]) -> list[JoinProblem]:
     problems = []
     for node in nodes:
         if node.name == host.name:
             if node.id in online:
-                problems.append(Problem(f"the name {node.name} belongs to an online node: rename this host"))
+                problems.append(_problem(f"the name {node.name} belongs to an online node: rename this host"))
             else:
                 text = f"the name {node.name} belongs to an offline node. To replace that node"
-                problems.append(Problem(f"{text}, remove it first: clusterctl node remove {node.name}"))
+                problems.append(_problem(f"{text}, remove it first: clusterctl node remove {node.name}"))
         if node.id == host.nodeid:
-            problems.append(Problem(f"node id {node.id} belongs to {node.name}: omit --nodeid"))
+            problems.append(_problem(f"node id {node.id} belongs to {node.name}: omit --nodeid"))
         if host.identity and node.identity == host.identity:
-            problems.append(Problem(f"the new host's identity.key is a copy of {node.name}'s: remove the copy"))
+            problems.append(_problem(f"the new host's identity.key is a copy of {node.name}'s: remove the copy"))
     return problems
 
 
-def _links(host: JoiningHost, config: ClusterConfig, nodes: Sequence[NodeConfig]) -> list[Problem]:
+def _links(host: JoiningHost, config: ClusterConfig, nodes: Sequence[NodeConfig]) -> list[JoinProblem]:
     """Check that the host has one unused address of the right family for each of the cluster's links."""
     problems = []
     for link in sorted(config.transport.links.keys() | host.links.keys()):
@@ -122,20 +114,20 @@ def _links(host: JoiningHost, config: ClusterConfig, nodes: Sequence[NodeConfig]
         if address is None:
             example = next((node.addresses[link] for node in nodes if link in node.addresses), "?")
             text = f"no address for link {link} (another node uses {example})"
-            problems.append(Problem(f"{text}: add --link{link} ADDRESS"))
+            problems.append(_problem(f"{text}: add --link{link} ADDRESS"))
             continue
         if link not in config.transport.links:
             problems.append(
-                Problem(f"the cluster has no link {link}: omit --link{link}, or add the link to all nodes first")
+                _problem(f"the cluster has no link {link}: omit --link{link}, or add the link to all nodes first")
             )
             continue
         for node in nodes:
             taken = next((k for k, other in sorted(node.addresses.items()) if other == address), None)
             if taken is not None:
-                problems.append(Problem(f"{address} is already the address of {node.name} on link {taken}"))
+                problems.append(_problem(f"{address} is already the address of {node.name} on link {taken}"))
         kinds = {_kind(node.addresses[link]) for node in nodes if link in node.addresses} - {""}
         if kinds and _kind(address) not in kinds:
-            problems.append(Problem(f"link {link} requires an {kinds.pop()} address, but {address} is not one"))
+            problems.append(_problem(f"link {link} requires an {kinds.pop()} address, but {address} is not one"))
     return problems
 
 
@@ -149,3 +141,8 @@ def _kind(address: str) -> str:
 
 def _clocks(skew: float) -> str:
     return f"the clock of the new host is {abs(skew):.1f} s {'ahead of' if skew > 0 else 'behind'} the cluster's"
+
+
+def _problem(message: str, forced: bool = False) -> JoinProblem:
+    """Return a problem that prevents a host from joining. forced: True if `--force` overrides it."""
+    return {"message": message, "forced": forced}

@@ -15,7 +15,7 @@ from contextlib import suppress
 from itertools import repeat
 from pathlib import Path
 
-from clusterd.qnetd.__main__ import STATE_DIRECTORY
+from clusterd.host.local_arbiter import STATE_DIRECTORY
 from clusterd.qnetd.identity import load_identity
 from clusterd.qnetd.state import StateDirectory
 from quorum.device.frames import FrameSplitter

@@ -283,13 +283,13 @@ async def test_force_does_not_admit_a_host_with_a_copy_of_a_nodes_key(world: Wor
 )
 def test_only_guests_and_clocks_can_be_overridden(change: dict[str, object], forced: list[bool]):
     problems, _ = check_host(replace(HP4, **change), config_of(three()), (), "0.1.0", known=(100,))  # type: ignore[arg-type]
-    assert [problem.forced for problem in problems] == forced
+    assert [problem["forced"] for problem in problems] == forced
 
 
 def test_a_full_cluster_admits_nobody():
     config = config_of(BASE + nodelist(*(node(10 + number) for number in range(MAX_RING_MEMBERS))), "n10")
     problems, _ = check_host(HP4, config, (), "0.1.0")
-    assert ["maximum" in problem.message for problem in problems] == [True]
+    assert ["maximum" in problem["message"] for problem in problems] == [True]
 
 
 def test_the_first_id_is_used_if_it_is_free():

@@ -18,7 +18,7 @@ GOOD = JoiningHost("hp4", {0: "10.0.0.4"}, b"\x04" * 32, version="0.1.0")
 
 def problems_of(host: JoiningHost, *online: int) -> str:
     problems, _ = check_host(host, CONFIG, online, "0.1.0")
-    return "; ".join(problem.message for problem in problems)
+    return "; ".join(problem["message"] for problem in problems)
 
 
 def test_a_suitable_host_has_no_problems():
@@ -49,7 +49,7 @@ def test_each_problem_is_reported(change: dict[str, object], reason: str):
 def test_a_standalone_host_accepts_no_joining_host():
     """No further checks are made on a standalone host, because its network is not in use."""
     problems, warnings = check_host(GOOD, replace(CONFIG, standalone=True), {1}, "0.1.0")
-    assert [problem.message for problem in problems] == [
+    assert [problem["message"] for problem in problems] == [
         "n1 is not in a cluster: run `clusterctl create NAME` on n1 first"
     ]
     assert warnings == []
@@ -58,13 +58,13 @@ def test_a_standalone_host_accepts_no_joining_host():
 def test_a_two_node_cluster_accepts_no_third_node():
     """The message contains the command that disables two-node mode."""
     problems, _ = check_host(GOOD, replace(CONFIG, quorum=replace(CONFIG.quorum, two_node=True)), {1, 2}, "0.1.0")
-    assert ["`clusterctl config set quorum.two_node --unset`" in problem.message for problem in problems] == [True]
+    assert ["`clusterctl config set quorum.two_node --unset`" in problem["message"] for problem in problems] == [True]
 
 
 def test_all_problems_are_reported_together():
     """All problems of a host are reported together."""
     problems, _ = check_host(replace(GOOD, name="n1", nodeid=2, skew=-90.0), CONFIG, {1}, "0.1.0")
-    assert [problem.forced for problem in problems] == [False, False, True]
+    assert [problem["forced"] for problem in problems] == [False, False, True]
 
 
 def test_small_differences_are_only_warnings():
@@ -83,7 +83,7 @@ def test_guests_of_an_earlier_node_are_no_conflict():
     """A host that was a node before finds its guests in the cluster's files."""
     returning = replace(GOOD, guests=(100, 101))
     problems, warnings = check_host(returning, CONFIG, (), "0.1.0", known=(100, 101))
-    assert [problem.message.partition(" (")[2] for problem in problems] == [
+    assert [problem["message"].partition(" (")[2] for problem in problems] == [
         "100, 101) that the cluster already lists for hp4: with --force, the cluster's files replace this host's"
     ]
     assert warnings == []
@@ -130,4 +130,4 @@ def test_an_older_host_cannot_join_beside_an_arbiter(level: int, problem: bool):
     config = replace(CONFIG, quorum=replace(CONFIG.quorum, device=True, device_address="10.0.0.9:5403"))
     problems, _ = check_host(replace(GOOD, level=level), config, {1, 2, 3}, "0.1.0")
     text = "hp4 runs clusterd 0.1.0, which does not support the cluster's quorum device: update it first"
-    assert [one.message for one in problems] == [text] * problem
+    assert [one["message"] for one in problems] == [text] * problem
