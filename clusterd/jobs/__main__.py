@@ -12,10 +12,11 @@ from collections.abc import Callable
 from typing import Any
 
 from clusterd.client import Client, ClientError
-from clusterd.jobs import renewal
+from clusterd.jobs import quarantine, renewal
 
 JOBS: dict[str, Callable[..., dict[str, Any]]] = {
     "renew": lambda client: {"made": renewal.renew_all(client)},
+    "read-quarantine": quarantine.read_item,
 }
 
 

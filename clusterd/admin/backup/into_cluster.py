@@ -9,10 +9,11 @@ from cfs.log.dropped_tail import DiscardedEntry
 from clusterd.admin.backup import restored_tree
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.backup.origin import Origin
-from clusterd.admin.files.restoring import Restoration, compare, current_entries, exclusion_reason, find_revived
+from clusterd.admin.files.restoring import Restoration, exclusion_reason, find_revived
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.config import held_guests
 from clusterd.control.responses.files import Entry
+from clusterd.jobs.comparing import compare, current_entries
 from clusterd.paths import HELD_GUESTS, hold_path
 
 

@@ -60,7 +60,8 @@ def restore_version(client: Client, path: str, revision: int | None) -> tuple[di
     revision: None for the version before the entry was deleted. Raises UsageError if it has not been deleted.
     """
     from cfs.log.dropped_tail import DiscardedEntry
-    from clusterd.admin.files.restoring import Restoration, current_entries
+    from clusterd.admin.files.restoring import Restoration
+    from clusterd.jobs.comparing import current_entries
 
     client.connect().check_change({})
     path = _plain(path)

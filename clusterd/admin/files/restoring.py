@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.admin.backup import access
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
+from clusterd.jobs.comparing import compare
 from clusterd.paths import HELD_GUESTS, LEASES, LOCKS
 
 if TYPE_CHECKING:
@@ -145,36 +146,6 @@ def _is_unchanged(client: Client, kept: DiscardedEntry, entry: Entry | None) -> 
         return kept.type != "removed" and compare(client, kept, entry) == "same"
     except Denied:
         return False
-
-
-def current_entries(client: Client, path: str = "") -> dict[str, Entry]:
-    """Return the tree's entries at and below a path."""
-    found = {}
-    try:
-        if path:
-            found[path] = client.stat(path)
-        found |= {entry["path"]: entry for entry in client.ls(path, recursive=True)["entries"]}
-    except NotFound:
-        pass
-    return found
-
-
-def compare(client: Client, kept: DiscardedEntry, entry: Entry | None) -> str:
-    """Compare an earlier version with the current one. Return `missing`, `same` or `other`."""
-    if kept.type == "removed":
-        return "other" if entry else "same"
-    if entry is None:
-        return "missing"
-    if entry["type"] != kept.type or entry["size"] != (kept.size if kept.type == "file" else entry["size"]):
-        return "other"
-    unchanged = (entry["revision"], entry["writer"], entry["mtime"]) == (kept.revision, kept.writer, kept.mtime / 1e9)
-    if kept.type == "dir" or unchanged:
-        return "same"
-    try:
-        same = kept.data is not None and client.cat(kept.path)["data"] == bytes(kept.data)
-    except NotFound:
-        return "missing"
-    return "same" if same else "other"
 
 
 def exclusion_reason(path: str, named: Iterable[str]) -> str:

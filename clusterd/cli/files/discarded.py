@@ -53,8 +53,9 @@ def discarded(
     directory restores its contents and never removes files. Exits 6 if the tree
     contains a different version of a file, which is then kept.
     """
-    from clusterd.admin.files import quarantine
-    from clusterd.admin.files.restoring import Restoration, current_entries
+    from clusterd.admin.files.restoring import Restoration
+    from clusterd.jobs import quarantine
+    from clusterd.jobs.comparing import current_entries
 
     paths, restore = [path.strip("/") for path in given], restore or everything
     if ident is None and (restore or to or overwrite):

@@ -9,7 +9,7 @@ import pytest
 from cfs.errors import NoSuchEntry
 from cfs.io.discarded import quarantine_tail
 from cfs.log.records import START
-from clusterd.daemon import quarantine_reader
+from clusterd.daemon import job_runner
 from clusterd.daemon.quarantine_reader import QuarantineReader
 from tests.cfs.building import put, records
 from tests.clusterd.conftest import ServedNode
@@ -41,6 +41,6 @@ async def test_unknown_and_large_items_are_refused(node: ServedNode, item: str, 
     for ident, path in (("--all", ""), (item, "missing")):
         with pytest.raises(NoSuchEntry):
             await reader.read(ident, path)
-    monkeypatch.setattr(quarantine_reader, "MAX_ANSWER", 20)
+    monkeypatch.setattr(job_runner, "MAX_OUTPUT", 20)
     with pytest.raises(TooLarge):
         await reader.read(item, "")

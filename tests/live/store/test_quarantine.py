@@ -55,7 +55,7 @@ def test_quarantined_data_is_private(lab: Callable[..., Cluster]) -> None:
     folder.mkdir(parents=True, mode=0o700)
     folder.parent.chmod(0o700)
     script = (
-        "import os, sys; from pathlib import Path; from clusterd.admin.files.quarantine import read_folder\n"
+        "import os, sys; from pathlib import Path; from clusterd.jobs.quarantine import read_folder\n"
         "from clusterd.client import Denied\n"
         "import cfs.io.discarded\n"
         f"os.setgid({NOBODY}); os.setuid({NOBODY})\n"

@@ -1,4 +1,4 @@
-"""Reads, compares and copies quarantined files. restoring.py writes them back to the tree.
+"""Reads, compares and copies quarantined files. clusterd/admin/files/restoring.py writes them back to the tree.
 
 They are read directly from this host's disk, because loading a whole store takes seconds and a lot of memory, which the
 daemon cannot spare. The data is private to the daemon's user, so the operating system enforces the permissions.
@@ -6,6 +6,7 @@ daemon cannot spare. The data is private to the daemon's user, so the operating 
 
 from __future__ import annotations
 
+import base64
 import os
 import time
 from collections.abc import Sequence
@@ -14,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cfs.io.discarded import read_contents
-from clusterd.admin.files.restoring import compare, current_entries
 from clusterd.client import Client, Conflict, Denied, Failed, NotFound
+from clusterd.jobs.comparing import compare, current_entries
 from transport.errors import WireError
 
 if TYPE_CHECKING:
@@ -93,6 +94,16 @@ def read_file(found: dict[str, DiscardedEntry], path: str) -> dict[str, Any]:
         raise Failed(f"{path}: the quarantined content is incomplete")
     result = {"path": path, "revision": kept.revision, "size": kept.size, "mtime": kept.mtime / 1e9}
     return {**result, "data": bytes(kept.data)}
+
+
+def read_item(client: Client, ident: str, path: str) -> dict[str, Any]:
+    """Return the entries of a quarantined item, or the content of one file in base64. path: "" for the entries."""
+    folder = find_folder(client.discarded()["discarded"], ident)
+    found, _ = read_folder(folder)
+    chosen = select_entries(found, [path] if path else [])
+    if not path:
+        return compare_entries(client, folder.name, chosen)
+    return {"data": base64.b64encode(read_file(found, path)["data"]).decode()}
 
 
 def copy_entries(ident: str, chosen: list[DiscardedEntry], root: Path) -> dict[str, Any]:
