@@ -7,8 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from clusterd.admin import audit
-from clusterd.auth import totp, web_users
+from clusterd.auth import audit, totp, web_users
 from clusterd.auth.credentials import Role
 from clusterd.auth.password import matches
 from clusterd.auth.web_users import ADMIN, ApiToken, token_path, user_file, user_path, user_role

@@ -9,12 +9,12 @@ from __future__ import annotations
 import contextlib
 import os
 
-from clusterd.admin import audit, guests, new_config
+from clusterd.admin import guests, new_config
 from clusterd.admin.importing import old_config, programs
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep, Started
-from clusterd.auth import password, totp
+from clusterd.auth import audit, password, totp
 from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError

@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable, Collection
 from typing import Any
 
-from clusterd.admin import audit, create
+from clusterd.admin import create
 from clusterd.admin.active_config import load_active_config
 from clusterd.admin.join_info import JoinInfo
-from clusterd.auth import certificates, tokens
+from clusterd.auth import audit, certificates, tokens
 from clusterd.client import Client, Conflict, Denied, NoQuorum, NotFound, UsageError
 from clusterd.host import proxmox
 from clusterd.jobs import certificate_renewal

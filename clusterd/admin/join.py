@@ -23,14 +23,13 @@ from typing import Any
 
 from cfs.limits import LEVEL
 from clusterd import __version__
-from clusterd.admin import addresses, audit, create
-from clusterd.admin.config_edit import change_votes
+from clusterd.admin import addresses, create
 from clusterd.admin.https_client import HttpsClient
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import ReportStep, Started
 from clusterd.admin.undo import guard
-from clusterd.auth import tokens
+from clusterd.auth import audit, tokens
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Denied, Failed, NotFound, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
@@ -40,6 +39,7 @@ from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal, renewal
+from clusterd.jobs.config_edit import change_votes
 from clusterd.netcheck import findings
 from clusterd.netcheck.findings import Finding
 from clusterd.netcheck.listening import answer_probes

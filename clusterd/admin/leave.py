@@ -13,11 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from clusterd.admin import audit, authority_clients, create, own_certificate, removal
+from clusterd.admin import authority_clients, create, own_certificate, removal
 from clusterd.admin.importing import progress
 from clusterd.admin.processes import service
 from clusterd.admin.report import Recorder, Report
 from clusterd.admin.undo import resume
+from clusterd.auth import audit
 from clusterd.client import (
     Client,
     ClientError,

@@ -18,7 +18,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from cfs.limits import DEVICE_LEVEL
-from clusterd.admin.config_edit import change_config, change_device_votes, check_node_change
 from clusterd.admin.undo import guard
 from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import device_section
@@ -31,6 +30,7 @@ from clusterd.health.running_version import RunningVersion
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import arbiter_enrollment
 from clusterd.jobs.arbiter_key import node_keys, read_credentials, renew_key, write_credentials
+from clusterd.jobs.config_edit import change_config, change_device_votes, check_node_change
 from clusterd.text import join_names
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT

@@ -13,7 +13,6 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from clusterd.admin import config_edit
 from clusterd.admin.addresses import DEFAULT_IP_VERSION, published_addresses, resolve_address
 from clusterd.admin.node_lookup import find_node
 from clusterd.admin.report import Report
@@ -28,6 +27,7 @@ from clusterd.config.version import with_version
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
+from clusterd.jobs import config_edit
 from clusterd.text import join_first, plural
 from transport.errors import BadArgument
 

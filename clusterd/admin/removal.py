@@ -11,19 +11,19 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.admin import authority_clients
-from clusterd.admin.config_edit import (
-    change_config,
-    change_votes,
-    check_node_change,
-    configured_votes,
-    device_on_standby,
-)
 from clusterd.admin.exposure import find_exposures
 from clusterd.admin.node_lookup import find_node
 from clusterd.admin.report import Recorder, Report
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import amend
 from clusterd.jobs import arbiter_key, certificate_renewal, ssh_keys
+from clusterd.jobs.config_edit import (
+    change_config,
+    change_votes,
+    check_node_change,
+    configured_votes,
+    device_on_standby,
+)
 from clusterd.paths import JOIN_TOKENS
 from clusterd.text import join_first
 

@@ -97,7 +97,7 @@ class Terminal:
 
         If the web service runs this command for a user, the client has only that user's permissions.
         """
-        from clusterd.admin.audit import find_origin
+        from clusterd.auth.audit import find_origin
         from clusterd.client import Client
 
         credential = os.environ.get("CLUSTERD_CREDENTIAL", "")

@@ -1,4 +1,4 @@
-"""Plans changes of corosync.conf without I/O. clusterd/admin/config_edit.py runs them."""
+"""Plans changes of corosync.conf without I/O. clusterd/jobs/config_edit.py runs them."""
 
 from __future__ import annotations
 

@@ -1,29 +1,27 @@
-"""Changes a node's votes for a program of corosync, with the workflow of `clusterctl node set`.
-
-The workflow blocks, so it runs in a thread, as a client of this daemon.
-"""
+"""Changes a node's votes for a program of corosync, in a job that takes the same steps as the command."""
 
 from __future__ import annotations
 
-from clusterd.host.own_thread import run_in_own_thread
+import asyncio
+
+from clusterd.control import client_errors
+from clusterd.daemon.job_runner import Crashed, run_job
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
+
+_TIMEOUT = 3600.0
+"""Seconds after which the job is killed. Each of its steps has a shorter timeout."""
 
 
 async def change_votes(socket: str, node: int, votes: int) -> None:
-    """Give a node this number of votes. socket: the path of this daemon's socket. Raises ClusterError."""
+    """Give a node this number of votes. socket: the path of this daemon's. Raises ClusterError.
 
-    def run() -> None:
-        from clusterd import client  # few daemons ever need these
-        from clusterd.admin import config_edit
-
-        try:
-            with client.Client(socket, name="votequorum") as own:
-                config_edit.change_votes(own, node, votes)
-        except client.NoQuorum as error:
-            raise NoQuorum(error.message) from None
-        except (client.OutcomeUnknown, client.Timeout, client.NoDaemon) as error:
-            raise OutcomeUnknown(error.message) from None
-        except client.ClientError as error:
-            raise Refused(error.message) from None
-
-    await run_in_own_thread(run)
+    The job continues if the caller is cancelled, so that the change does not stop between two steps.
+    """
+    try:
+        await asyncio.shield(run_job(socket, "set-votes", str(node), str(votes), timeout=_TIMEOUT))
+    except client_errors.NoQuorum as error:
+        raise NoQuorum(error.message) from None
+    except (client_errors.OutcomeUnknown, client_errors.Timeout, client_errors.NoDaemon, Crashed) as error:
+        raise OutcomeUnknown(error.message) from None
+    except client_errors.ClientError as error:
+        raise Refused(error.message) from None

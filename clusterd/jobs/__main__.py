@@ -12,11 +12,18 @@ from collections.abc import Callable
 from typing import Any
 
 from clusterd.client import Client, ClientError
-from clusterd.jobs import quarantine, renewal
+from clusterd.jobs import config_edit, quarantine, renewal
+
+
+def _set_votes(client: Client, node: str, votes: str) -> dict[str, Any]:
+    config_edit.change_votes(client, int(node), int(votes))
+    return {}
+
 
 JOBS: dict[str, Callable[..., dict[str, Any]]] = {
     "renew": lambda client: {"made": renewal.renew_all(client)},
     "read-quarantine": quarantine.read_item,
+    "set-votes": _set_votes,
 }
 
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Protocol
 
-from clusterd.admin.audit import describe_user
 from clusterd.admin.report import Report
+from clusterd.auth.audit import describe_user
 from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any
 
-from clusterd.admin.audit import find_origin
+from clusterd.auth.audit import find_origin
 from clusterd.cli.declare import argument
 from clusterd.cli.output import command_name, printable, write
 from clusterd.cli.steps import confirm

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from cfs.tree.entries import StateImage
-from clusterd.admin import audit, create, discovery, guests, leave, storages
+from clusterd.admin import create, discovery, guests, leave, storages
 from clusterd.admin.backup import access, new_host, restored_tree
 from clusterd.admin.backup.access import Revived
 from clusterd.admin.backup.archive import Backup
@@ -18,6 +18,7 @@ from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
 from clusterd.admin.report import Recorder, Report
 from clusterd.admin.undo import resume
+from clusterd.auth import audit
 from clusterd.client import Client, Conflict, Failed, UsageError
 from clusterd.host import proxmox
 from clusterd.state.node_paths import NodePaths

@@ -11,7 +11,6 @@ from typing import Any
 from cfs.limits import Limits
 from cfs.tree.entries import StateImage
 from clusterd import __version__
-from clusterd.admin import audit
 from clusterd.admin.backup import new_host
 from clusterd.admin.importing import host_checks, old_config, old_device, pmxcfs_database, programs
 from clusterd.admin.importing.findings import Findings
@@ -19,6 +18,7 @@ from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.pmxcfs_database import Version
 from clusterd.admin.importing.programs import COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS
 from clusterd.admin.processes import replaced_units, service
+from clusterd.auth import audit
 from clusterd.client import Client, Conflict, Failed, NoQuorum
 from clusterd.config import authkey
 from clusterd.jobs import certificate_renewal, renewal

@@ -6,7 +6,7 @@ import os
 import time
 from typing import TYPE_CHECKING
 
-from clusterd.admin.audit import find_origin
+from clusterd.auth.audit import find_origin
 from clusterd.cli.output import write, write_stderr
 from clusterd.cli.pvecm import render
 from clusterd.cli.pvecm.syntax import Failure

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clusterd.admin import audit
+from clusterd.auth import audit
 from clusterd.cli.declare import command
 from clusterd.cli.output import print_error, printable
 from clusterd.cli.terminal import Terminal

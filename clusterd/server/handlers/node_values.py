@@ -17,6 +17,7 @@ from cfs.node_status.log_filter import LogFilter
 from cfs.node_status.metrics import PREFIX
 from cfs.node_status.service import NODE_IP_KEY, STORE_STATE_KEY, EntryLogged, ValueChanged
 from cfs.node_status.values import MAX_BYTES, MAX_KEYS, MAX_VALUE, check_key
+from clusterd.auth.audit import clean
 from clusterd.control.log_kinds import LogKind, kind_of, tag_of
 from clusterd.control.reserved_names import is_reserved_value
 from clusterd.control.responses.status import (
@@ -35,7 +36,6 @@ from clusterd.health.link_report import LinkReport
 from clusterd.host import log
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.host_metrics import HostMetrics
-from clusterd.server.handlers.record import clean
 from clusterd.server.handlers.special_files import SpecialFiles
 from transport.core import Log
 from transport.errors import BadArgument, QueueFull

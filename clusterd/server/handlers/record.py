@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from cfs.node_status.log_shares import NOTE
+from clusterd.auth.audit import clean
 from clusterd.auth.credentials import Authority, Peer
 from clusterd.control.log_kinds import TOPIC_TAGS, Topic, is_daemon_tag
 from clusterd.control.requests.base import Operation, Request
@@ -31,8 +32,6 @@ from transport.core import Log
 
 SUMMARY_INTERVAL = 60.0
 """Seconds after which the entries that were left out are reported as a number."""
-MAX_TEXT = 400
-"""Bytes of text in an entry."""
 _WARNING, _INFO = 4, 6  # syslog priorities
 _ALLOWANCES: dict[Topic, tuple[int, float]] = {
     "change": (128, 120.0),
@@ -183,9 +182,3 @@ class Record:
 def tag_of_note(tag: str) -> str:
     """Return the tag for a note of root's."""
     return NOTE if is_daemon_tag(tag) else tag
-
-
-def clean(text: str, size: int = MAX_TEXT) -> str:
-    """Return a text with its unprintable characters escaped, and cut to `size` bytes."""
-    data = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text[: size + 1]).encode()
-    return data.decode() if len(data) <= size else data[: size - 3].decode(errors="ignore") + "..."

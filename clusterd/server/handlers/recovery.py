@@ -19,13 +19,13 @@ from cfs.errors import Conflict, DiskFailed
 from cfs.io.background import paced
 from cfs.node_status.cluster_log import MAX_TEXT
 from cfs.tree.entries import Entry
+from clusterd.auth.audit import clean
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery, Step
 from clusterd.host.waiting import wait_until_async
 from clusterd.server.handlers.context import HandlerContext
-from clusterd.server.handlers.record import clean
 from clusterd.server.handlers.status import ring_text
 from quorum.overlap import TOO_MUCH
 from transport.errors import NoQuorum, OutcomeUnknown, Refused

@@ -10,8 +10,8 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-from clusterd.admin.audit import find_origin
 from clusterd.admin.errors import explain_errors
+from clusterd.auth.audit import find_origin
 from clusterd.client import Client, ClientError, NoQuorum, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET, USUAL_HINTS
 from clusterd.health.quorum_hint import regain_quorum

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import audit
+from clusterd.auth import audit
 from clusterd.cli.pvecm import status as status_command
 from clusterd.cli.pvecm.__main__ import main
 from clusterd.cli.pvecm.commands import COMMANDS

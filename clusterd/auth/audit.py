@@ -1,4 +1,6 @@
-"""Finds out who runs a command. The daemon keeps the record (server/handlers/record.py); a command only adds notes.
+"""Holds what commands and the daemon share of the record: who runs a command, and the limits of an entry.
+
+The daemon keeps the record (clusterd/server/handlers/record.py); a command only adds notes.
 
 If the web service runs a command for one of its users, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to
 the address of their browser. The daemon takes the name from the user's credential instead.
@@ -9,13 +11,19 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-from clusterd.client import ClientError
+from clusterd.control.client_errors import ClientError
 from clusterd.host.process_stat import read_stat
 
-if TYPE_CHECKING:
-    from clusterd.client import Client
+MAX_TEXT = 400
+"""Bytes of text in an entry."""
+
+
+class LogWriter(Protocol):
+    """A client that can add an entry to the cluster log."""
+
+    def write_log(self, text: str, *, tag: str, user: str) -> object: ...
 
 
 def current_user() -> tuple[str, str]:
@@ -62,7 +70,13 @@ def login_address() -> str:
     return given.partition(b" ")[0].decode("ascii", "replace")
 
 
-def log(client: Client, text: str) -> None:
+def log(client: LogWriter, text: str) -> None:
     """Note a step of this host that is no request to the daemon. Errors are ignored, because the step is complete."""
     with contextlib.suppress(ClientError):
         client.write_log(f"{text} (by {describe_user()})", tag="clusterctl", user=f"{user_name()}@pam")
+
+
+def clean(text: str, size: int = MAX_TEXT) -> str:
+    """Return a text with its unprintable characters escaped, and cut to `size` bytes."""
+    data = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text[: size + 1]).encode()
+    return data.decode() if len(data) <= size else data[: size - 3].decode(errors="ignore") + "..."
