@@ -293,7 +293,7 @@ HEAVY = {"asyncio", "uvloop", "pydantic", "structlog", "cryptography", "cffi", "
         ("fs put a Makefile", HEAVY | {"rich"}),
         ("status", HEAVY),
         ("--help", HEAVY | {"rich", "msgpack", "clusterd.cli.status"}),
-        ("qnetd status", HEAVY | {"rich", "msgpack"}),  # the host of an arbiter lacks both
+        ("qnetd status", {"pydantic", "rich", "msgpack"}),  # the host of an arbiter lacks these
         ("nonsense", HEAVY | {"rich", "clusterd.cli.status"}),
     ],
 )
