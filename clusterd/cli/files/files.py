@@ -24,9 +24,9 @@ from clusterd.text import label_list, plural
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, Written
 
-_PATH = "path in the cluster's file tree; a leading / is optional"
-path_argument = argument("path", _PATH, TREE_PATH)
-optional_path = argument("path", _PATH, TREE_PATH, required=False, default="")
+_PATH_HELP = "path in the cluster's file tree; a leading / is optional"
+path_argument = argument("path", _PATH_HELP, TREE_PATH)
+optional_path = argument("path", _PATH_HELP, TREE_PATH, required=False, default="")
 _file = argument("file", "file with the new content; stdin if omitted or `-`", LOCAL_FILE, required=False)
 
 
@@ -159,7 +159,7 @@ def mkdir(ui: Terminal, path: str, parents: bool, timeout: float, operation_id: 
 
 
 @command
-@argument("source", _PATH, TREE_PATH, metavar="FROM")
+@argument("source", _PATH_HELP, TREE_PATH, metavar="FROM")
 @argument("target", "new path", TREE_PATH, metavar="TO")
 @click.option("-n", "--no-clobber", is_flag=True, help="fail (exit 6) if TO exists")
 @options.write_timeout

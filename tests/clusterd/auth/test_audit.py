@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[3]
 
 def test_the_login_address_is_known_behind_sudo():
     """The address of an SSH login is read from a parent process, because sudo removes it from the environment."""
-    code = "from clusterd.admin import audit; print(audit.current_user())"
+    code = "from clusterd.auth import audit; print(audit.current_user())"
     inner = shlex.join(["env", "-u", "SSH_CONNECTION", "SUDO_USER=anna", sys.executable, "-c", code])
     environment = {**os.environ, "SSH_CONNECTION": "192.0.2.7 50000 192.0.2.1 22"}
     shell = ["sh", "-c", f"{inner}; exit $?"]  # the shell remains the parent, as sudo does

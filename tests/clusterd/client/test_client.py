@@ -459,6 +459,7 @@ def test_the_client_imports_no_daemon_code_and_only_msgpack():
         "clusterd.client.protocol",
         "clusterd.client.sync",
         "clusterd.control",
+        "clusterd.control.client_errors",
         "clusterd.control.codes",
         "clusterd.control.frames",
         "clusterd.control.sockets",

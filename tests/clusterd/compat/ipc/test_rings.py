@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.compat.ipc.mapped_file import LIBRARY
 from clusterd.compat.ipc.ring_files import HEADER_SIZE, data_size, ring_names
 from clusterd.compat.ipc.rings import OutputRing, RequestRing
 from tests.clusterd.compat.ipc.ring_client import FLOW_CONTROL_AT, READY, ClientRing, create_rings
@@ -19,6 +20,7 @@ from tests.harness.waiting import wait_until
 
 MAX = 4000
 HEADER = struct.pack("=i4xi4x", 3, 16)
+ALLOW_SEALING, ADD_SEALS = 2, 1033  # some builds of Python lack these constants
 SEAL_FUTURE_WRITE = 0x10  # only existing mappings can change the file
 
 
@@ -175,12 +177,12 @@ def test_invalid_position_is_an_error(rings: Rings) -> None:
 
 def test_rings_are_written_without_a_write_to_their_files() -> None:
     """Such a write waits for the file's lock, which a client holds for as long as it stalls a write of its own."""
-    header, data = files = [os.memfd_create("ring", os.MFD_ALLOW_SEALING) for _ in range(2)]
+    header, data = files = [LIBRARY.memfd_create(b"ring", ALLOW_SEALING) for _ in range(2)]
     os.ftruncate(header, HEADER_SIZE)
     os.ftruncate(data, data_size(MAX))
     requests, output = RequestRing(header, data, MAX), OutputRing(header, data, MAX)
     for file in files:
-        fcntl.fcntl(file, fcntl.F_ADD_SEALS, SEAL_FUTURE_WRITE)
+        fcntl.fcntl(file, ADD_SEALS, SEAL_FUTURE_WRITE)
     assert output.write(parts([HEADER])) == 1
     assert requests.take(1) == [HEADER]
     requests.release()
