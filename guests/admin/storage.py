@@ -80,7 +80,7 @@ def _find_place(storage: Storage) -> str:
 def allow_configured(
     read: Callable[[], tuple[str, str]], report: Callable[[str], None], warn: Callable[[str], None], only_first: bool
 ) -> None:
-    """Add the storages of the tree to this host's list. See clusterd/setup/storages.py.
+    """Add the storages of the tree to this host's list. See clusterd/admin/storages.py.
 
     read: returns the text of storage.cfg and this node's name.
     """

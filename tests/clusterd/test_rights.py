@@ -20,6 +20,7 @@ from typing import Any, cast
 import pytest
 from starlette.routing import Route
 
+import clusterd.paths
 from cfs.tree.permissions import is_reserved
 from clusterd.auth.credentials import Authority, Peer
 from clusterd.client import AsyncClient
@@ -235,7 +236,7 @@ NAMES_IN_CODE = {
     r'(?:^\w*KEY = |\.set_value\()f?"([a-z][^"]*)"': is_reserved_value,
 }
 """The ways in which the code names a path of the tree, a lock, a process group or a status value."""
-OTHER_NAMES = {"discarded", "before-joining", "pve2-node/", "idempotency-key", "backup"}
+OTHER_NAMES = {"discarded", "before-joining", "pve2-node/", "idempotency-key", "backup", "pveproxy-ssl.key"}
 """Matches that are none of these, such as directories on the disk and examples."""
 
 
@@ -246,3 +247,8 @@ def test_every_name_that_the_product_acts_on_is_reserved():
     for pattern, is_protected in NAMES_IN_CODE.items():
         names = set(re.findall(pattern, code, re.MULTILINE)) - OTHER_NAMES
         assert names and [name for name in names if not is_protected(name)] == [], pattern
+
+
+def test_every_path_in_the_list_of_paths_is_reserved():
+    listed = [path for name, path in vars(clusterd.paths).items() if name.isupper()]
+    assert listed and [path for path in listed if not is_reserved(path)] == []
