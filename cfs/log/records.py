@@ -80,7 +80,7 @@ class LogRecord:
 
     @classmethod
     def after(cls, previous: LogPosition, epoch: RingId, kind: RecordKind, body: bytes) -> LogRecord:
-        """Return the record that follows `previous`, with its chain."""
+        """Create the record that follows `previous`, and compute its chain hash."""
         index = previous.index + 1
         return cls(index, epoch, kind, body, chain_of(previous.chain, index, epoch, kind, body))
 

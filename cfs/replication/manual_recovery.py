@@ -162,7 +162,7 @@ def _find_objection_to_lost(me: NodeId, primary: Primary, store: LocalStore) -> 
 class MemberCopy:
     """One member's copy, according to its report.
 
-    reliable:  True if the copy counts.
+    reliable:  True if the copy is healthy and can be trusted.
     same:      True if the copy's tree equals this node's.
     unsettled: number of writes that are in the log but not yet in the tree. They take effect if this copy leads. None
                if the number is unknown.

@@ -86,10 +86,13 @@ def listen(
     addresses: Sequence[str] = (),
     ports: dict[int, int] | None = None,
 ) -> dict[str, list[ProbeHeard]]:
-    """Answer the packets of a host that knows the code, and return what was received.
+    """Answer test packets from a host that knows `code`, and return what was received.
 
-    addresses, ports: without a daemon, this host's addresses and link -> UDP port, if they differ from the defaults.
-    Raises Failed if nothing arrives within `seconds`, and UsageError.
+    addresses: this host's addresses, if they differ from the default.
+    ports:     the UDP port of each link, if they differ from the defaults.
+
+    Raises Failed if nothing arrives within `seconds`. Raises UsageError for invalid arguments, such as `addresses` or
+    `ports` while a daemon is running.
     """
     secret = one_time_code.code_secret(code)
     if client is None:

@@ -84,7 +84,7 @@ COMMANDS: dict[str, str | Group] = {
         aliases={"change": "set"},
     ),
     "arbiter": Group(
-        "Manage the arbiter, which decides who continues alone.",
+        "Manage the arbiter, which breaks ties between nodes.",
         {"setup": ".cluster.arbiter:setup", "status": ".cluster.arbiter:status", "remove": ".cluster.arbiter:remove"},
     ),
     "config": Group(

@@ -485,7 +485,8 @@ class AsyncClient(AsyncCalls):
         user:  the user whose entries to return.
         node:  the name of the node that wrote them.
         kinds: any of membership, quorum, link, store, admin and program.
-        since, until: the earliest time, and the time before which they were written, in Unix seconds.
+        since: only entries written at or after this Unix time.
+        until: only entries written before this Unix time.
         """
         conditions = {"user": user, "node": node, "kinds": kinds, "since": since, "until": until}
         return cast("responses.ClusterLog", await self._query("log_read", _given({"limit": limit, **conditions})))

@@ -47,8 +47,8 @@ def enroll(
 
     permission: a token from `clusterd-qnetd invite`, or the cluster's current credentials.
     nodes:      the public keys of the nodes that will have the new key.
-    former:     asks for a provisional key, which arbiters of version 0.3.0 do not have. It is the certificate of the
-                cluster of which this one is a restored copy, or b"".
+    former:     the original cluster's certificate if this cluster was restored from a backup, or else b"". Any value
+                except None requests a provisional key, which arbiters of version 0.3.0 do not support.
 
     Raises UsageError for an invalid token, Denied if the arbiter refuses the request or is not the expected one, and
     Failed if it cannot be reached or does not answer properly.

@@ -346,7 +346,7 @@ class Agreement:
             self._propose(ChangeKind.CONFIG, text)  # in message order, like any other change
 
     def send_outside(self) -> None:
-        """Send `outside` to all members now, without waiting for the next barrier."""
+        """Tell all members which key a removed node may hold (`outside`), without waiting for the next barrier."""
         self._multicast(_OUTSIDE, Writer().u64(self.outside).done())
 
     def set_exclusion(self, seconds: float, now: float) -> None:

@@ -113,10 +113,10 @@ def _depends_on_content(operation: Operation) -> bool:
 
 
 def _operation_after(state: TreeState, operation: Operation, text: bytes) -> Operation:
-    """Return the operation to apply after the text is active.
+    """Return the operation to apply to the tree once `text` has become the active configuration.
 
-    By then the file itself may already contain the new text (tree_copy.py), so conditions on it are dropped. A file
-    that is renamed to corosync.conf must not have changed.
+    By then, corosync.conf may already contain `text` (tree_copy.py), so conditions on that file are dropped. If the
+    operation renames a file to corosync.conf, it requires that the source file has not changed in the meantime.
     """
     if operation.kind is not Kind.TRANSACTION:
         return _part(operation, text, _revision(state, operation.path))

@@ -65,7 +65,7 @@ class PreparedChanges:
         self._held = list(held)
 
     def in_doubt(self, version: int) -> list[PreparedChange]:
-        """Return the changes in doubt, oldest first.
+        """Return the changes that this node agreed to but whose outcome is unknown, oldest first.
 
         version: the version of this node's active configuration.
         """

@@ -229,7 +229,7 @@ class _StateDirectory:
                 yield Damage(path, f"{_describe(path, data)} and has no usable copy", content, loss=RECORDS[name].loss)
 
     def _has_existed(self, name: str) -> bool:
-        """Return True if a missing file has existed. Version 0.3 creates each one only when it is first needed."""
+        """Return True if a missing file used to exist. Version 0.3 does not create a file until it is needed."""
         if self._complete or (not self._outdated and spare_files.spare_of(self._path / name).exists()):
             return True
         # The first ring needs `ringseq`. `promises` is written with the first quorum, which an epoch needs too.

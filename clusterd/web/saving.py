@@ -63,7 +63,7 @@ class Attempt:
 
     @property
     def is_unknown(self) -> bool:
-        """True if the change may have been made. The only safe continuation is the same draft again."""
+        """True if it is unknown whether the draft was saved. The only safe next step is to retry the same draft."""
         return bool(self.draft.operation_id)
 
 

@@ -28,7 +28,7 @@ _PIECE = 1024
 @guest_id
 @with_session
 async def console(ui: Terminal, session: Session, vmid: int) -> None:
-    """Attach to its serial port, on any node.
+    """Attach to a guest's serial port, on any node.
 
     The console follows the guest when it moves. Press Ctrl-O to leave.
     """

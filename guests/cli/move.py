@@ -49,13 +49,13 @@ def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:
 @command
 @guest_id
 @other_node
-@click.option("--online", is_flag=True, help="move it even if it is running")
+@click.option("--online", is_flag=True, help="move the guest even if it is running")
 @_transfer_options
 @with_session
 async def migrate(
     ui: Terminal, session: Session, vmid: int, node: str, online: bool, transfer: Transfer, dry_run: bool
 ) -> None:
-    """Move it to another node, with its local disks.
+    """Move a guest and its local disks to another node.
 
     The defaults are in datacenter.cfg. If anything fails, or you press Ctrl-C,
     the guest stays where it is.

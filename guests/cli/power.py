@@ -29,7 +29,7 @@ async def start(ui: Terminal, session: Session, vmid: int) -> None:
 @click.option("--force", is_flag=True, help="after that time, stop it")
 @with_session
 async def shutdown(ui: Terminal, session: Session, vmid: int, timeout: float | None, force: bool) -> None:
-    """Press its power button, and wait until it is off."""
+    """Press a guest's power button; wait until it is off."""
     print_result(ui, await power.switch(session, vmid, "shutdown", timeout=timeout, force=force))
 
 
@@ -37,7 +37,7 @@ async def shutdown(ui: Terminal, session: Session, vmid: int, timeout: float | N
 @guest_id
 @with_session
 async def stop(ui: Terminal, session: Session, vmid: int) -> None:
-    """Switch it off at once, like pulling the plug."""
+    """Switch a guest off, like pulling the plug."""
     print_result(ui, await power.switch(session, vmid, "stop"))
 
 
@@ -45,7 +45,7 @@ async def stop(ui: Terminal, session: Session, vmid: int) -> None:
 @guest_id
 @with_session
 async def reset(ui: Terminal, session: Session, vmid: int) -> None:
-    """Press its reset button."""
+    """Press a guest's reset button."""
     print_result(ui, await power.switch(session, vmid, "reset"))
 
 

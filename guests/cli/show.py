@@ -68,7 +68,7 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
 )
 @with_session
 async def log(ui: Terminal, session: Session, vmid: int, lines: int) -> None:
-    """Show its events and QEMU's messages."""
+    """Show a guest's events and QEMU's messages."""
     guest = await session.read_guest(vmid)
     found = await session.ask_owner(guest, "log", lines=lines)
     text = "\n".join(map(printable, found["lines"])) or f"Guest {guest.vmid} has no log on {guest.node}."

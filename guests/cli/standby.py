@@ -28,7 +28,7 @@ from guests.config.protection import DEFAULT_PATIENCE, MAX_PATIENCE
 @options.dry_run
 @with_session
 async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_run: bool) -> None:
-    """Restart it elsewhere if its node fails.
+    """Restart a guest elsewhere if its node fails.
 
     Checks the votes, the watchdogs and the disks first. Without quorum, the guest
     is paused, and killed after its patience. Another node starts it 25 s later.
@@ -46,7 +46,7 @@ async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_
 @guest_id
 @with_session
 async def unprotect(ui: Terminal, session: Session, vmid: int) -> None:
-    """Do not restart it automatically."""
+    """Do not restart a guest automatically."""
     print_result(ui, await standby.unprotect(session, vmid))
 
 
@@ -59,7 +59,7 @@ async def unprotect(ui: Terminal, session: Session, vmid: int) -> None:
 @click.option("--remove", is_flag=True, help="remove the job and the copy")
 @with_session
 async def replicate(ui: Terminal, session: Session, vmid: int, node: str, every: str | None, remove: bool) -> None:
-    """Keep a copy of its local disks on another node.
+    """Keep a copy of a guest's disks on another node.
 
     Copies at once, and then by the schedule; after the first time, only the
     changed blocks.

@@ -106,7 +106,7 @@ class IncompleteTrain:
 
 
 class TrainCollector:
-    """Collects the pieces under one sender key, in at most MAX_INCOMPLETE * MAX_BYTES bytes."""
+    """Reassembles the frames sealed with one sender key. Buffers at most MAX_INCOMPLETE * MAX_BYTES bytes."""
 
     __slots__ = ("_trains",)
 

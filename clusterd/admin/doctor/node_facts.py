@@ -30,7 +30,7 @@ class Repairable(Protocol):
 
 
 class SelectedNode(Protocol):
-    """The node to check: this host's, or the node `node` of the lab `lab_name`. The CLI's Terminal is one."""
+    """The node to check, either on this host or in a lab. The CLI's Terminal implements this protocol."""
 
     node: str | None
 

@@ -165,9 +165,9 @@ def _format_qr(text: str) -> str:
 
 
 def _verify(ui: Terminal, factor: Factor, uri: str) -> Factor:
-    """Print the key for the app, and ask for a code. Return the factor with that code used up.
+    """Print the key for the authenticator app, and ask for a code. Return `factor` with that code marked as used.
 
-    Raises Denied and UsageError.
+    Raises Denied if the code is wrong, and UsageError if no code can be read.
     """
     out = sys.stderr if ui.json else sys.stdout  # with --json, standard output is reserved for the result
     if out.isatty():

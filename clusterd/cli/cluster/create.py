@@ -42,7 +42,7 @@ def create(
 ) -> None:
     """Create a cluster with this host as its first node.
 
-    Without --link0, the address is that of the host's name, or the host's only one; otherwise, the command asks. The
+    Without --link0, the command uses the address of the host's name or the host's only address, or asks for one. The
     link with the highest priority, or else the lowest number, is used first. Leave the password empty to admit nodes
     only with one-time tokens. If the command is interrupted, run it again.
     """

@@ -27,7 +27,7 @@ _COPY_TOKEN = "copy the whole token from `clusterctl node invite`"
 @options.links
 @options.secret_file("token", "the token")
 @options.secret_file("password", "the cluster password")
-@options.secret_file("code", "the code of `admin`")
+@options.secret_file("code", "admin's TOTP code")
 @click.option("--fingerprint", metavar="FP", help="certificate fingerprint of ADDR; default: prompt")
 @click.option("--nodeid", metavar="ID", type=number(1, 65535), help="this node's id; default: the lowest free one")
 @click.option("--votes", metavar="V", type=number(0, 65535), help="this node's votes; default: 1")

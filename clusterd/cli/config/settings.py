@@ -60,7 +60,7 @@ def get(ui: Terminal, key: str) -> None:
 
 @command
 @argument("key", "SECTION.KEY, such as totem.token", Value(names.config_key, _complete_key))
-@argument("value", "new value", required=False)
+@argument("value", "new value; totem.token is in milliseconds", required=False)
 @click.option("--unset", is_flag=True, help="remove the key and use its default value")
 @options.dry_run
 @confirmed_change

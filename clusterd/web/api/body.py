@@ -75,7 +75,7 @@ class Body:
 
 
 class _Objects:
-    """Makes the objects of one body, and counts their fields."""
+    """Builds the JSON objects of a request body, and limits their total number of fields."""
 
     def __init__(self) -> None:
         self._fields = 0
