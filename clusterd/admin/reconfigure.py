@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import ipaddress
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -205,12 +205,25 @@ def _review_and_run(
     if dry_run:
         return result
     try:
-        result |= config_edit.run_change(client, change, report.waiting)
+        result |= config_edit.run_change(client, change, partial(_waiting, report))
     except Failed as error:
         if "confirmed" in error.details:  # rolled back
             error.details |= {"diff": diff, "dry_run": False}
         raise
     return _report_done(result, report, done)
+
+
+@contextmanager
+def _waiting(report: ChangeReport) -> Iterator[None]:
+    """Show the wait for a confirmation. If it is interrupted, say what becomes of the change."""
+    try:
+        with report.waiting():
+            yield
+    except KeyboardInterrupt as stop:
+        stop.add_note(
+            "the change remains active if all nodes confirm it; to roll it back, run `clusterctl config undo`"
+        )
+        raise
 
 
 def _report_done(result: dict[str, Any], report: Report, done: str) -> dict[str, Any]:
@@ -223,7 +236,7 @@ def _report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done:
     """Return the result for a value that is already set. If the last change is unconfirmed, wait for its outcome."""
     result = _describe_unchanged(client, dry_run)
     if result["confirm_s"] is not None and not dry_run:
-        return _report_done(config_edit.wait_for_confirmation(client, result, report.waiting), report, done)
+        return _report_done(config_edit.wait_for_confirmation(client, result, partial(_waiting, report)), report, done)
     report(f"{already}; nothing was changed")
     return result
 

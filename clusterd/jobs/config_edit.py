@@ -77,11 +77,8 @@ def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Wa
     except Timeout:
         text = "the change has not been confirmed or rolled back yet"
         raise OutcomeUnknown(text, "run clusterctl status to see which nodes are missing") from None
-    except KeyboardInterrupt as stop:
+    except KeyboardInterrupt:
         client.close()  # later requests must not wait behind the unanswered one
-        stop.add_note(
-            "the change remains active if all nodes confirm it; to roll it back, run `clusterctl config undo`"
-        )
         raise
     outcome = {**active, "confirmed": ended["confirmed"], "config_version": ended["config_version"]}
     if not ended["confirmed"]:
