@@ -29,6 +29,8 @@ def read_certificate(chain: bytes) -> CertificateFields:
         extensions = list(first.extensions)
     except (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
         raise ValueError(str(error)) from None
+    except (TypeError, KeyError):  # for a name of the wrong type, and for an unknown TLS feature
+        raise ValueError("an extension cannot be read") from None
     listed = [one.value for one in extensions if isinstance(one.value, x509.SubjectAlternativeName)]
     return CertificateFields(
         frozenset(name.lower() for one in listed for name in one.get_values_for_type(x509.DNSName)),

@@ -8,7 +8,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
-from cryptography.x509.oid import ExtendedKeyUsageOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID
 
 from clusterd.host.certificate_fields import read_certificate
 
@@ -33,3 +33,21 @@ def test_fields(extension: x509.ExtensionType, critical: bool, for_servers: bool
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName("HP1.example")]), False)
     found = read_certificate(builder.sign(key, None).public_bytes(Encoding.PEM))
     assert found == ({"hp1.example"}, START.timestamp(), END.timestamp(), for_servers)
+
+
+@pytest.mark.parametrize(
+    ("oid", "content"),
+    [
+        pytest.param(
+            ExtensionOID.SUBJECT_ALTERNATIVE_NAME, "3011a40f300d310b3009060355040303020061", id="bits as name"
+        ),
+        pytest.param(ExtensionOID.TLS_FEATURE, "3003020107", id="unknown feature"),
+    ],
+)
+def test_an_extension_that_cannot_be_read_is_a_value_error(oid: x509.ObjectIdentifier, content: str) -> None:
+    key, name = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string("CN=test")
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, START, END)
+    builder = builder.add_extension(x509.UnrecognizedExtension(oid, bytes.fromhex(content)), False)
+    certificate = builder.sign(key, None).public_bytes(Encoding.PEM)
+    with pytest.raises(ValueError):
+        read_certificate(certificate)
