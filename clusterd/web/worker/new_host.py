@@ -44,6 +44,8 @@ def set_up_host(job: Job) -> dict[str, Any]:
     result = new_cluster.create_cluster(
         paths, request.name, node, get_password=get_password, choose_address=None, dry_run=dry_run, report=job
     )
+    if result.get("exists"):
+        del result["text"]  # the page's user may not read the configuration
     job.note(result.get("text") or f"Cluster {request.name} is running on {result['node']['name']}.")
     return result
 
