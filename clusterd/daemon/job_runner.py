@@ -31,8 +31,13 @@ async def run_job(socket: str, name: str, *arguments: str, timeout: float) -> di
     timeout: in seconds.
     Raises the job's own ClientError, Crashed, Timeout, and LimitExceeded if it prints more than MAX_OUTPUT.
     """
+    command = [*module_command("clusterd.jobs"), socket, name, *arguments]
+    starting = asyncio.create_task(run_in_own_thread(partial(_start, command)))
     try:
-        process = await run_in_own_thread(partial(_start, [*module_command("clusterd.jobs"), socket, name, *arguments]))
+        process = await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        starting.add_done_callback(_kill_started)
+        raise
     except OSError as error:
         raise Crashed(f"cannot start a process: {error}") from None
     try:
@@ -48,6 +53,15 @@ def _start(command: list[str]) -> subprocess.Popen[bytes]:
     return start_child(
         command, env=module_environment(), trusted=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )
+
+
+def _kill_started(starting: asyncio.Task[subprocess.Popen[bytes]]) -> None:
+    """Kill a job that nobody waits for. With a full pipe, it would stay forever."""
+    if not starting.cancelled() and starting.exception() is None:
+        process = starting.result()
+        process.kill()
+        assert process.stdout is not None
+        process.stdout.close()
 
 
 def _read_result(process: subprocess.Popen[bytes]) -> dict[str, Any]:

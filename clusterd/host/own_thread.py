@@ -36,5 +36,8 @@ async def run_in_own_thread(function: Callable[[], _T]) -> _T:
         with suppress(RuntimeError):  # the loop has been closed since
             loop.call_soon_threadsafe(conclude, result, error)
 
-    await loop.run_in_executor(None, threading.Thread(target=run, daemon=True).start)  # starting a thread may block
-    return await done
+    try:
+        await loop.run_in_executor(None, threading.Thread(target=run, daemon=True).start)  # starting a thread may block
+        return await done
+    finally:
+        done.cancel()  # otherwise asyncio logs an error that a cancelled caller has not received
