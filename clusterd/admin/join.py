@@ -35,13 +35,14 @@ from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.values import parse_ip
 from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
+from clusterd.control.responses.network import ProbeRow
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal, renewal
 from clusterd.jobs.config_edit import change_votes
 from clusterd.netcheck import findings
-from clusterd.netcheck.findings import Finding
+from clusterd.netcheck.findings import LinkProblem
 from clusterd.netcheck.listening import answer_probes
 from clusterd.paths import JOINING_FOLDER
 from clusterd.state import old_cluster, unfinished_join
@@ -156,7 +157,7 @@ class JoinAttempt:
             warnings=[*reply["warnings"], *overridden],
         )
 
-    def measure_network(self, plan: JoinPlan, guests: tuple[int, ...]) -> list[Finding]:
+    def measure_network(self, plan: JoinPlan, guests: tuple[int, ...]) -> tuple[list[ProbeRow], list[LinkProblem]]:
         """Measure the network between this host and every node, on every link and in both directions.
 
         Raises Failed if one of the cluster's ports is already in use on this host.
@@ -171,7 +172,7 @@ class JoinAttempt:
         ]
         with answer_probes(plan.ports, secret, members):
             rows = self._remote.post("/join/measure", body)["probes"]
-        return findings.judge_network(rows, len(plan.nodes) + 1, plan.addresses, interfaces.list_addresses())
+        return rows, findings.judge_network(rows, len(plan.nodes) + 1, plan.addresses, interfaces.list_addresses())
 
     def run(self, plan: JoinPlan, guests: tuple[int, ...]) -> Started:
         """Join the cluster. If a step fails, roll everything back and raise its error.

@@ -14,7 +14,8 @@ from clusterd.admin.undo import resume
 from clusterd.auth import tokens
 from clusterd.client import Client, Conflict, Denied, Failed
 from clusterd.config.schema import ClusterConfig
-from clusterd.netcheck.findings import Finding, worst_level
+from clusterd.control.responses.network import ProbeRow
+from clusterd.netcheck.findings import LinkProblem, describe_good_link, group_by_link
 from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
 from clusterd.text import join_first
@@ -75,7 +76,7 @@ def join_cluster(
         request.code = questions.get_code(error)
         plan = attempt.check(guests)
     _report_plan(name, plan, others, recorder)
-    _report_network(attempt.measure_network(plan, guests), force, recorder)
+    _report_network(*attempt.measure_network(plan, guests), force, recorder)
     for obstacle in service.find_obstacles(paths):
         recorder.warn(obstacle)
     pid = None
@@ -116,20 +117,19 @@ def _report_plan(name: str, plan: join.JoinPlan, old_guests: tuple[str, ...], re
         report(f"this host's old files will be quarantined, including {guests}")
 
 
-def _report_network(findings: list[Finding], force: bool, report: Report) -> None:
+def _report_network(rows: list[ProbeRow], problems: list[LinkProblem], force: bool, report: Report) -> None:
     """Report the quality of the network. Raises Failed if it is unsuitable, unless `force` is True."""
     bad = [
-        " ".join(filter(None, (one["message"], one["advice"], one["command"])))
-        for one in findings
-        if one["level"] == "bad"
+        " ".join(filter(None, (one["text"], one["fix"], one["command"])))
+        for one in problems
+        if one["severity"] == "error"
     ]
     if bad and not force:
         raise Failed("; ".join(bad), "nothing was changed; to join anyway, add --force", problems=bad)
-    for one in findings:
-        if one["level"] != "good":
-            report.warn(f"{one['message']} {one['advice']}".strip())
-    if worst_level(findings) == "good":
-        report("; ".join(one["message"].rstrip(".") for one in findings))
+    for one in problems:
+        report.warn(f"{one['text']} {one['fix'] or ''}".strip())
+    if not problems:
+        report("; ".join(map(describe_good_link, group_by_link(rows).values())))
 
 
 def _check_membership(

@@ -1,16 +1,15 @@
-"""`doctor`: prints the findings of the checks in admin/doctor/."""
+"""`doctor`: prints the results of the checks in admin/doctor/."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from typing import Any
 
 import click
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.admin.doctor.finding import Finding
 from clusterd.admin.doctor.node_facts import NodeFacts
-from clusterd.admin.doctor.run import examine, to_row
+from clusterd.admin.doctor.run import examine
 from clusterd.cli.declare import command
 from clusterd.cli.hints import adapt_commands
 from clusterd.cli.terminal import Terminal
@@ -27,31 +26,32 @@ def doctor(ui: Terminal, deep: bool) -> int:
     of this node. It also works when the daemon is not running. Skipped checks are marked `-`; run the command as root
     to check everything. Exits 1 if there is a problem; warnings do not count.
     """
-    found = examine(NodeFacts(ui), deep)
-    shown = ((name, one._replace(advice=adapt_commands(ui, one.advice))) for name, one in found)
-    ui.print_answer({"checks": [to_row(name, one) for name, one in found]}, lambda: findings(shown))
-    return int(any(one.state == "problem" for _, one in found))
+    rows = examine(NodeFacts(ui), deep)
+    ui.print_answer({"checks": rows}, lambda: _table(ui, rows))
+    return int(any(row["state"] == "problem" for row in rows))
 
 
-def findings(rows: Iterable[tuple[str, Finding]]) -> Table:
+def _table(ui: Terminal, rows: list[dict[str, Any]]) -> Table:
     """Return a table with one row per check, each followed by its advice."""
     grid = Table.grid(padding=(0, 2, 0, 0))
     colors = {"ok": "green", "warning": "yellow", "problem": "bold red"}
-    for title, found in _join_skipped([(CHECK_TITLES.get(name, name), found) for name, found in rows]):
-        message = Text.assemble(found.message, (format_since(found.since), "dim"))
-        grid.add_row(Text(found.state or "-", colors.get(found.state or "", "dim")), title, message)
-        if found.advice:
-            grid.add_row("", "", Text(f"> {found.advice}", "bold"))
+    for row in _join_skipped([{**row, "name": CHECK_TITLES.get(row["name"], row["name"])} for row in rows]):
+        message = Text.assemble(row["message"], (format_since(row["since"]), "dim"))
+        grid.add_row(Text(row["state"] or "-", colors.get(row["state"], "dim")), row["name"], message)
+        if row["advice"]:
+            grid.add_row("", "", Text(f"> {adapt_commands(ui, row['advice'])}", "bold"))
     return grid
 
 
-def _join_skipped(rows: list[tuple[str, Finding]]) -> list[tuple[str, Finding]]:
+def _join_skipped(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Replace the checks that were skipped for the same reason by one row at the end."""
-    titles: dict[Finding, list[str]] = {}
-    for title, found in rows:
-        if found.state is None:
-            titles.setdefault(found, []).append(title)
-    joined = {found: names for found, names in titles.items() if len(names) > 1}
-    return [row for row in rows if row[1] not in joined] + [
-        ("skipped", found._replace(message=f"{found.skipped}: {', '.join(names)}")) for found, names in joined.items()
+    alike: dict[tuple[str, str | None], list[dict[str, Any]]] = {}
+    for row in rows:
+        if row["state"] is None:
+            alike.setdefault((row["message"], row["advice"]), []).append(row)
+    joined = [group for group in alike.values() if len(group) > 1]
+    return [row for row in rows if not any(row in group for group in joined)] + [
+        {**group[0], "name": "skipped", "message": f"{group[0]['skipped'] or ''}: {names}"}
+        for group in joined
+        for names in [", ".join(row["name"] for row in group)]
     ]

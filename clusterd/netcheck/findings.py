@@ -10,9 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
-from typing_extensions import TypedDict
-
 from clusterd.control.responses.network import ProbeRow
+from clusterd.control.responses.status import Problem
 from clusterd.host.interfaces import InterfaceAddress, find_address
 from clusterd.text import format_milliseconds, format_percent, join_names
 from transport.link.mtu import SAFE_V4, SAFE_V6
@@ -23,73 +22,60 @@ SMALL_CLUSTER = 3
 HIGH_LOSS = 0.1
 HIGH_MAX_LATENCY = 0.050
 
+Severity = Literal["error", "warning"]
 Level = Literal["good", "usable", "bad"]
-LEVELS: tuple[Level, ...] = ("good", "usable", "bad")
+"""The words of `link check` and of the pages for no problem, a warning and an error."""
 
 
-class Finding(TypedDict):
-    """A finding about the network, with advice.
+class LinkProblem(Problem):
+    """A problem of the network. Its text and its fix are whole sentences.
 
-    link:    number of the affected link; None if the finding concerns several links.
+    link:    number of the affected link; None if the problem concerns several links.
     nodes:   names of the other nodes that are affected.
-    advice:  recommended action; "" for none.
-    command: a command for that action; "" for none.
+    command: a command for the fix; "" for none.
     """
 
-    level: Level
     link: int | None
     nodes: list[str]
-    message: str
-    advice: str
     command: str
 
 
 def judge_network(
     rows: Sequence[ProbeRow], nodes: int | None, own: Mapping[int, str], held: list[InterfaceAddress]
-) -> list[Finding]:
-    """Return the findings for each link, followed by those that concern several links.
-
-    Nodes with the same problem share one finding.
+) -> list[LinkProblem]:
+    """Return the problems of each link, followed by those of several links. Nodes that are alike share a problem.
 
     nodes: number of nodes that the cluster has or will have; None if unknown.
     own:   this host's address on each link.
     held:  all addresses of this host.
     """
-    findings: list[Finding] = []
-    for link in sorted({row["link"] for row in rows}):
-        there = [row for row in rows if row["link"] == link]
-        found = [finding for check in _CHECKS for finding in check(link, there, nodes)]
-        findings += found or [_good(link, there)]
-    return findings + _shared(own, held)
+    problems: list[LinkProblem] = []
+    for link, there in group_by_link(rows).items():
+        problems += [{**one, "code": code} for code, check in _CHECKS.items() for one in check(link, there, nodes)]
+    return problems + _shared(own, held)
 
 
-def worst_level(findings: Iterable[Finding]) -> Level:
-    """Return the worst level of these findings, or `good` if there are none."""
-    return LEVELS[max((LEVELS.index(finding["level"]) for finding in findings), default=0)]
+def group_by_link(rows: Sequence[ProbeRow]) -> dict[int, list[ProbeRow]]:
+    return {link: [row for row in rows if row["link"] == link] for link in sorted({row["link"] for row in rows})}
 
 
-def _finding(
-    level: Level, link: int, rows: list[ProbeRow], message: str, advice: str = "", command: str = ""
-) -> Finding:
-    """Return a finding about the paths in `rows`, which all belong to `link`.
+def describe_good_link(rows: list[ProbeRow]) -> str:
+    """Describe a link that has no problem. rows: its paths."""
+    slowest = format_milliseconds(max(row["latency_s"] or 0.0 for row in rows))
+    return f"Link {rows[0]['link']} is good: latency {slowest}, no packet loss"
 
-    message: the end of a sentence that starts with `Link 0 to hp2`.
+
+def _problem(
+    severity: Severity, link: int | None, rows: list[ProbeRow], message: str, fix: str = "", command: str = ""
+) -> LinkProblem:
+    """Return a problem of the paths in `rows`, which all belong to `link`.
+
+    message: the end of a sentence that starts with `Link 0 to hp2`; the whole sentence if `link` is None.
     """
     names = [row["name"] for row in rows]
-    sentence = f"Link {link} to {list_hosts(names)} {message}"
-    return {"level": level, "link": link, "nodes": names, "message": sentence, "advice": advice, "command": command}
-
-
-def _good(link: int, rows: list[ProbeRow]) -> Finding:
-    slowest = format_milliseconds(max(row["latency_s"] or 0.0 for row in rows))
-    return {
-        "level": "good",
-        "link": link,
-        "nodes": [row["name"] for row in rows],
-        "message": f"Link {link} is good: latency {slowest}, no packet loss.",
-        "advice": "",
-        "command": "",
-    }
+    text = message if link is None else f"Link {link} to {list_hosts(names)} {message}"
+    found = Problem(severity=severity, node=None, text=text, fix=fix or None, check="links", code="", since=0.0)
+    return LinkProblem(**found, link=link, nodes=names, command=command)
 
 
 def _opens(addresses: Iterable[str]) -> str:
@@ -99,17 +85,17 @@ def _opens(addresses: Iterable[str]) -> str:
     return f"nft insert rule inet filter input udp dport {ports_text} accept"
 
 
-def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Finding]:
+def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
     """Report paths that do not work or could not be measured."""
     not_measured = [row for row in rows if row["state"] == "unmeasured"]
     for reason in dict.fromkeys(row["reason"] or "" for row in not_measured):
         alike = [row for row in not_measured if row["reason"] == reason]
-        yield _finding("usable" if alike[0].get("too_old") else "bad", link, alike, f"was not measured: {reason}.")
+        yield _problem("warning" if alike[0].get("too_old") else "error", link, alike, f"was not measured: {reason}.")
     refusing = [row for row in rows if row["state"] == "refused"]
     if refusing:
         message = f"does not work: no program is listening on UDP port {port_of(refusing[0]['remote'])} there."
         advice = "Start clusterd or `clusterctl link check --listen` there. A firewall may also be the cause."
-        yield _finding("bad", link, refusing, message, advice)
+        yield _problem("error", link, refusing, message, advice)
     silent = [row for row in rows if row["state"] == "silent"]
     there = [row for row in silent if row["loss_there"] == 1]
     back = [row for row in silent if row["loss_back"] == 1]
@@ -117,60 +103,66 @@ def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Find
     if there:
         message = "does not work: no packet from this host arrives there."
         rule = _opens(row["remote"] for row in there)
-        yield _finding("bad", link, there, message, "If a firewall blocks them, run this command there:", rule)
+        yield _problem("error", link, there, message, "If a firewall blocks them, run this command there:", rule)
     if back:
         message = "does not work: packets arrive there, but no reply comes back."
         rule = _opens(row["local"] or row["remote"] for row in back)
-        yield _finding("bad", link, back, message, "If a firewall blocks them, run this command on this host:", rule)
+        yield _problem("error", link, back, message, "If a firewall blocks them, run this command on this host:", rule)
     if lost:
         message = f"does not work: no answer from UDP port {port_of(lost[0]['remote'])}."
         advice = (
             "Check that the host is on and listening; --listen prints the packets that arrive there. If a firewall "
             "blocks the packets, run this command on both hosts:"
         )
-        yield _finding("bad", link, lost, message, advice, _opens(row["remote"] for row in lost))
+        yield _problem("error", link, lost, message, advice, _opens(row["remote"] for row in lost))
     interrupted = [row for row in rows if row["state"] == "measured" and None in (row["mtu_there"], row["mtu_back"])]
     if interrupted:
-        yield _finding(
-            "bad", link, interrupted, "stopped replying during the measurement.", "Check that host, then measure again."
+        yield _problem(
+            "error",
+            link,
+            interrupted,
+            "stopped replying during the measurement.",
+            "Check that host, then measure again.",
         )
 
 
-def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Finding]:
+def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
     high = [row for row in rows if (row["latency_s"] or 0.0) > HIGH_LATENCY]
     middling = [row for row in rows if GOOD_LATENCY < (row["latency_s"] or 0.0) <= HIGH_LATENCY]
     wanted = f"a cluster needs less than {format_milliseconds(GOOD_LATENCY)}"
     if high:
         message = f"is slow: latency {format_milliseconds(max(row['latency_s'] or 0.0 for row in high))}; {wanted}."
         if nodes is not None and nodes > SMALL_CLUSTER:
-            yield _finding("bad", link, high, message, f"With {nodes} nodes, this is unlikely to work.")
+            yield _problem("error", link, high, message, f"With {nodes} nodes, this is unlikely to work.")
         else:
-            yield _finding("usable", link, high, message, f"It may work with up to {SMALL_CLUSTER} nodes.")
+            yield _problem("warning", link, high, message, f"It may work with up to {SMALL_CLUSTER} nodes.")
     if middling:
         latency = format_milliseconds(max(row["latency_s"] or 0.0 for row in middling))
         message = f"is slightly slow: latency {latency}; {wanted}."
-        yield _finding("usable", link, middling, message, "It should work, but writes become slower with each node.")
+        yield _problem("warning", link, middling, message, "It should work, but writes become slower with each node.")
     late = [row for row in rows if (row["latency_max_s"] or 0.0) > HIGH_MAX_LATENCY and row not in high]
     if late:
         slowest = max(row["latency_max_s"] or 0.0 for row in late)
         message = f"has latency spikes: one packet took {format_milliseconds(slowest)}."
         advice = "Keep storage and migration traffic off this network."
-        yield _finding("usable", link, late, message, advice)
+        yield _problem("warning", link, late, message, advice)
 
 
-def _lossy(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Finding]:
+def _lossy(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
     advice = "Check cables and switch ports, and the error counters of `ip -s link`."
     for way in ("there", "back"):
         losses = [(row, row["loss_there"] if way == "there" else row["loss_back"]) for row in rows if row["answered"]]
         many = [(row, loss) for row, loss in losses if loss and loss >= HIGH_LOSS]
         few = [(row, loss) for row, loss in losses if loss and loss < HIGH_LOSS]
-        for level, alike in (("bad", many), ("usable", few)):
+        for alike in (many, few):
             if alike:
                 message = f"loses {format_percent(max(loss for _, loss in alike))} of the packets on the way {way}."
-                yield _finding(LEVELS[2 if level == "bad" else 1], link, [row for row, _ in alike], message, advice)
+                yield _problem(
+                    "error" if alike is many else "warning", link, [row for row, _ in alike], message, advice
+                )
 
 
-def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Finding]:
+def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
     """Report paths whose MTU is smaller than the local interface's."""
     found = [(row, min(row["mtu_there"], row["mtu_back"])) for row in rows if row["mtu_there"] and row["mtu_back"]]
     for size in sorted({size for row, size in found if size < row["mtu_wanted"]}):
@@ -179,15 +171,15 @@ def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Findi
         least = max(SAFE_V6 if row["remote"].startswith("[") else SAFE_V4 for row in alike)
         message = f"passes packets of up to {size} bytes, but the local interface allows {wanted}."
         if size < least:
-            yield _finding("bad", link, alike, message, f"A cluster needs at least {least} bytes.")
+            yield _problem("error", link, alike, message, f"A cluster needs at least {least} bytes.")
         else:
             advice = (
                 f"clusterd adapts to this size. Set an MTU of {size} on both hosts, or fix the network between them."
             )
-            yield _finding("usable", link, alike, message, advice)
+            yield _problem("warning", link, alike, message, advice)
 
 
-def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Finding]:
+def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
     """Report paths that pass single packets, but not those that are sent together, as data is."""
     there = [row for row in rows if row.get("trains_there") is False]
     back = [row for row in rows if row.get("trains_back") is False]
@@ -204,36 +196,30 @@ def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Find
                 "one, which is slower. Exempt the cluster's UDP ports from packet length rules on both hosts. To find "
                 "these rules, run this command there:"
             )
-            yield _finding("usable", link, alike, message, advice, "nft list ruleset | grep length")
+            yield _problem("warning", link, alike, message, advice, "nft list ruleset | grep length")
 
 
-_CHECKS = (_silent, _slow, _lossy, _small, _trains)
+_CHECKS = {"link_silent": _silent, "link_slow": _slow, "link_lossy": _lossy, "link_mtu": _small, "link_trains": _trains}
+"""The code of a problem -> the check that finds it."""
 
 
-def _shared(own: Mapping[int, str], held: list[InterfaceAddress]) -> list[Finding]:
+def _shared(own: Mapping[int, str], held: list[InterfaceAddress]) -> list[LinkProblem]:
     """Report links that would fail together, because they share an interface or a subnet."""
-    places: dict[str, list[int]] = {}
+    groups: dict[str, list[int]] = {}
     for link, ip in sorted(own.items()):
         found = find_address(ip, held)
         if found is not None and not found.loopback:
-            places.setdefault(f"on one interface, {found.interface}", []).append(link)
-            places.setdefault(f"in one subnet, {found.network}", []).append(link)
-    findings: list[Finding] = []
+            groups.setdefault(f"on one interface, {found.interface}", []).append(link)
+            groups.setdefault(f"in one subnet, {found.network}", []).append(link)
+    problems: list[LinkProblem] = []
     reported: list[set[int]] = []
-    for place, links in places.items():
+    for shared, links in groups.items():
         if len(links) > 1 and not any(before >= set(links) for before in reported):
             reported.append(set(links))
-            findings.append(
-                {
-                    "level": "usable",
-                    "link": None,
-                    "nodes": [],
-                    "message": f"Links {list_hosts([str(link) for link in links])} are {place}.",
-                    "advice": "They would fail together. Use a separate physical network for each link.",
-                    "command": "",
-                }
-            )
-    return findings
+            text = f"Links {list_hosts([str(link) for link in links])} are {shared}."
+            fix = "They would fail together. Use a separate physical network for each link."
+            problems.append({**_problem("warning", None, [], text, fix), "code": "links_shared"})
+    return problems
 
 
 def port_of(address: str) -> str:
@@ -242,5 +228,5 @@ def port_of(address: str) -> str:
 
 
 def list_hosts(names: Sequence[str]) -> str:
-    """Join host names for a finding, which has room for more of them than a line of the status."""
+    """Join host names for a problem, which has room for more of them than a line of the status."""
     return join_names(names, limit=6, shown=5)

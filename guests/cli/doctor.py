@@ -7,8 +7,8 @@ import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 
-from clusterd.admin.doctor.finding import Finding, problem, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, problem, warning
 from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox
@@ -22,7 +22,7 @@ from guests.qemu.paths import HostPaths, read_record
 from guests.qemu.volumes import Volumes
 
 
-def links(facts: NodeFacts) -> Finding | None:
+def links(facts: NodeFacts) -> Result | None:
     """Look for directories of storages that are symbolic links. They also keep guests from moving to this node."""
     if not _read_owners(facts):
         return None
@@ -41,7 +41,7 @@ def links(facts: NodeFacts) -> Finding | None:
     return warning(printable(text), printable(advice))
 
 
-def volumes(facts: NodeFacts) -> Finding | None:
+def volumes(facts: NodeFacts) -> Result | None:
     """Look for files of this node's guests that would be refused at their next start."""
     here, refused = Volumes(HostPaths()), {}
     for vmid, volume in _list_files(facts):
@@ -54,7 +54,7 @@ def volumes(facts: NodeFacts) -> Finding | None:
     return problem(printable(text), "While the guest is off, replace that file with a complete copy of the disk")
 
 
-def limits(facts: NodeFacts) -> Finding | None:
+def limits(facts: NodeFacts) -> Result | None:
     """Name the guests whose QEMU was started by version 0.3, which did not record the sizes of their disks."""
     paths, old = HostPaths(), []
     with suppress(OSError):  # only root can see them

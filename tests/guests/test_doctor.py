@@ -14,6 +14,7 @@ from clusterd.host.process_stat import read_stat
 from guests.cli import doctor
 from guests.qemu import allowed, paths
 from guests.qemu.paths import HostPaths, write_record
+from tests.clusterd.admin.doctor.rows import shown
 
 
 @pytest.fixture
@@ -41,7 +42,11 @@ def facts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 def find(facts: Any) -> dict[str, str]:
-    return {name: f"{found.message} {found.advice}" for name, check in doctor.CHECKS if (found := check(facts))}
+    return {
+        name: f"{shown(found)['message']} {shown(found)['advice']}"
+        for name, check in doctor.CHECKS
+        if (found := check(facts))
+    }
 
 
 def test_a_healthy_node_has_no_finding(facts: Any) -> None:

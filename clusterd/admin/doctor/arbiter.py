@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, problem, skipped, warning
 from clusterd.control.hints import after_quorum
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ ANSWER_TIMEOUT = 10.0
 """Seconds for the arbiter to answer. After CHECK_TIMEOUT, `doctor` would suspect a disk."""
 
 
-def arbiter(facts: NodeFacts) -> Finding:
+def arbiter(facts: NodeFacts) -> Result:
     from clusterd.admin.quorum_device import is_far
     from clusterd.client import ClientError, Denied, Timeout
     from clusterd.health.device_summary import setup_command
@@ -71,14 +71,14 @@ def arbiter(facts: NodeFacts) -> Finding:
     return ok(f"{device['host']} answers in {seconds * 1000:.1f} ms; its certificate is valid")
 
 
-def _without_arbiter(status: Status, in_lab: bool) -> Finding:
+def _without_arbiter(status: Status, in_lab: bool) -> Result:
     """Warn if the cluster has two nodes, because no setting lets it survive the failure of each of them safely."""
     if len(status["nodes"]) != 2:
         return skipped("the cluster has none")
     text = "two nodes without an arbiter: neither can tell whether the other has failed, so a failure can stop both"
     advice = "Install clusterd-qnetd on a third host, run `clusterd-qnetd invite` there, and follow its output"
     advice = "Create the lab with --arbiter" if in_lab else after_quorum(advice, status)
-    return Finding("warning", text, advice, code="arbiter_missing")
+    return warning(text, advice, code="arbiter_missing")
 
 
 def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, float]:

@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Passed, Result, ok, problem, skipped, warning
 from clusterd.control.hints import after_quorum
 from clusterd.text import printable
 
@@ -22,7 +22,7 @@ _STORES = (  # the bundle, the directory of added certificates, and the command 
 )
 
 
-def certificates(facts: NodeFacts) -> Finding:
+def certificates(facts: NodeFacts) -> Result:
     """Check the certificates in the cluster's files. Only privileged users may read them."""
     from clusterd.client import ClientError, Denied
 
@@ -31,14 +31,16 @@ def certificates(facts: NodeFacts) -> Finding:
     try:
         with facts.client() as client:
             found = _check(client)
-        return found._replace(advice=found.advice and after_quorum(found.advice, facts.status))
+        if not isinstance(found, Passed) and found["fix"]:
+            found["fix"] = after_quorum(found["fix"], facts.status)
+        return found
     except Denied:
         return skipped("only root may read the certificates")
     except ClientError as error:
         return skipped(error.message)
 
 
-def trust_store(facts: NodeFacts) -> Finding | None:
+def trust_store(facts: NodeFacts) -> Result | None:
     """Look for the cluster's authority in the system's store. An earlier one counts too: a removed node has its key."""
     from clusterd.paths import AUTHORITY
 
@@ -64,7 +66,7 @@ def _has_authority(path: Path, authority: bytes, cluster: str) -> bool:
     return False
 
 
-def _check(client: Client) -> Finding:
+def _check(client: Client) -> Result:
     import datetime as dt
 
     from clusterd.auth.certificates import RENEW_DAYS, days_left, is_signed_by, names_of

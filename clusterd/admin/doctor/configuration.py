@@ -6,13 +6,13 @@ import asyncio
 import os
 import socket
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, problem, skipped, warning
 from clusterd.control.hints import after_quorum
 from clusterd.text import printable
 
 
-def file(facts: NodeFacts) -> Finding:
+def file(facts: NodeFacts) -> Result:
     """Check corosync.conf as `clusterd --check` does."""
     path = facts.options.config
     if facts.no_cluster:
@@ -34,7 +34,7 @@ def file(facts: NodeFacts) -> Finding:
     return ok(f"{path}, version {config.config_version}")
 
 
-def active(facts: NodeFacts) -> Finding:
+def active(facts: NodeFacts) -> Result:
     """Check that the daemon uses the configuration on disk."""
     if facts.status is None:
         return skipped("no daemon")
@@ -51,7 +51,7 @@ def active(facts: NodeFacts) -> Finding:
     return ok("same as the file")
 
 
-def keys(facts: NodeFacts) -> Finding:
+def keys(facts: NodeFacts) -> Result:
     """Check that the key files are private and match the configuration."""
     from clusterd.config.authkey import KeyFileError
     from clusterd.state.config_files import key_paths, read_keys
@@ -71,7 +71,7 @@ def keys(facts: NodeFacts) -> Finding:
     return ok(f"{paths[0]} and {paths[1].name} are valid")
 
 
-def host_name(facts: NodeFacts) -> Finding:
+def host_name(facts: NodeFacts) -> Result:
     """Check that the nodelist contains this host's name, because the daemon finds its own entry by that name."""
     if facts.config is None:
         return skipped("no valid configuration")
@@ -84,7 +84,7 @@ def host_name(facts: NodeFacts) -> Finding:
     return warning(f"this host is named {printable(host)}, but its node is named {printable(listed)}", advice)
 
 
-def addresses(facts: NodeFacts) -> Finding:
+def addresses(facts: NodeFacts) -> Result:
     """Check that host names in the nodelist resolve, and that this node's addresses belong to this host."""
     from clusterd.config.values import parse_ip
     from clusterd.host import resolver

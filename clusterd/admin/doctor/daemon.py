@@ -7,13 +7,13 @@ import os
 import subprocess
 from pathlib import Path
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, problem, skipped, warning
 from clusterd.host import owner
 from clusterd.text import printable
 
 
-def running(facts: NodeFacts) -> Finding:
+def running(facts: NodeFacts) -> Result:
     """Check that the daemon answers. If it does not, report the last line of its log."""
     status = facts.status
     if status is None:
@@ -64,7 +64,7 @@ def _read_tail(log: Path) -> list[str]:
         return []
 
 
-def quorum(facts: NodeFacts) -> Finding:
+def quorum(facts: NodeFacts) -> Result:
     """Check that the node is quorate. If it is not, the list of the cluster's problems explains why."""
     status = facts.status
     if status is None:
@@ -74,7 +74,7 @@ def quorum(facts: NodeFacts) -> Finding:
     return ok(f"{status['quorum']['reason']}; files are {status['store']['state']}")
 
 
-def versions(facts: NodeFacts) -> Finding:
+def versions(facts: NodeFacts) -> Result:
     """Check that all nodes have reported their versions. Differences are listed among the cluster's problems."""
     from clusterd.health.clock_report import read_reports
 
@@ -95,7 +95,7 @@ def versions(facts: NodeFacts) -> Finding:
     return ok(f"{facts.status['node']['version']}" + (f" on all {len(online)} online nodes" if len(online) > 1 else ""))
 
 
-def realtime(facts: NodeFacts) -> Finding:
+def realtime(facts: NodeFacts) -> Result:
     """Check that the daemon has real-time priority, so that it responds in time on a busy host."""
     if facts.pid is None:
         return skipped("no daemon" if facts.status is None else "the daemon's process is not visible on this host")
@@ -109,7 +109,7 @@ def realtime(facts: NodeFacts) -> Finding:
     )
 
 
-def memory(facts: NodeFacts) -> Finding:
+def memory(facts: NodeFacts) -> Result:
     """Check that the daemon's memory is locked, so that it never waits for swapped-out pages."""
     if facts.pid is None:
         return skipped("no daemon" if facts.status is None else "the daemon's process is not visible on this host")

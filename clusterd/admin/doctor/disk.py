@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import time
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, problem, skipped, warning
 from clusterd.client.errors import Failed
 from clusterd.health.problems import disk_hint, disk_problem
 from clusterd.host import disk_probe
@@ -19,7 +19,7 @@ _OVERDUE = 2 * 86400.0  # age in seconds of the last read of the store, which sh
 _DEEP = "clusterctl doctor --deep"
 
 
-def store(facts: NodeFacts) -> Finding:
+def store(facts: NodeFacts) -> Result:
     """Report what the daemon found when it last read its store back from disk."""
     if facts.status is None:
         return skipped("no daemon")
@@ -41,7 +41,7 @@ def store(facts: NodeFacts) -> Finding:
     return ok(f"read back from disk on {when}: no damage")
 
 
-def speed(facts: NodeFacts) -> Finding:
+def speed(facts: NodeFacts) -> Result:
     """Measure the fsync time of small writes, because every write to the cluster's files waits for an fsync."""
     state = facts.options.state
     if not os.access(state, os.F_OK):
@@ -62,7 +62,7 @@ def speed(facts: NodeFacts) -> Finding:
     return warning(f"{text}; it should take less than {_GOOD * 1000:.0f} ms", advice)
 
 
-def space(facts: NodeFacts) -> Finding:
+def space(facts: NodeFacts) -> Result:
     """Check the free space, because a node with a full disk cannot write."""
     state = facts.options.state
     try:
@@ -71,10 +71,10 @@ def space(facts: NodeFacts) -> Finding:
         return skipped(f"{state}: {error.strerror}")
     free = found.f_bavail * found.f_frsize
     found_problem = disk_problem(0, "this node", free, str(state))
-    return ok(f"{format_size(free)} free in {state}") if found_problem is None else reported(found_problem)
+    return found_problem or ok(f"{format_size(free)} free in {state}")
 
 
-def quarantine(facts: NodeFacts) -> Finding:
+def quarantine(facts: NodeFacts) -> Result:
     """Report data that was quarantined in the last week, because the users who wrote it may not have noticed.
 
     Data that was quarantined on purpose, for example before a join, is not reported.

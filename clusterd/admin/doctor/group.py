@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from clusterd.admin.doctor.finding import Finding
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok
 from clusterd.text import printable
 
 
-def rights(facts: NodeFacts) -> Finding | None:
+def rights(facts: NodeFacts) -> Result | None:
     """Describe the rights of the configured group. Having such a group is no reason for a warning."""
     from clusterd.config.parser import Problems, parse
 
@@ -19,4 +19,4 @@ def rights(facts: NodeFacts) -> Finding | None:
         f"members of {printable(' or '.join(groups))} may change ordinary files and use locks. They can no longer "
         "change the cluster's configuration, guests, storages or Proxmox VE's files, nor read the keys of nodes"
     )
-    return Finding("ok", text, "They need sudo for that, or an API token with the role admin")
+    return ok(text, "They need sudo for that, or an API token with the role admin")

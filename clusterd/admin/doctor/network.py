@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Passed, Result, ok, problem, skipped, warning
 from clusterd.control.hints import after_quorum
 from clusterd.firewall.blocked_ports import allow_ports, saved_rules
 from clusterd.firewall.packet_filter import Fate, Packet, PacketFilter
@@ -35,7 +35,7 @@ def _own_links(facts: NodeFacts) -> list[tuple[int, str, int]]:
     return found
 
 
-def ports(facts: NodeFacts) -> Finding:
+def ports(facts: NodeFacts) -> Result:
     """Check that the daemon has opened each link's UDP port or, if it is not running, that the ports are free."""
     if facts.config is None:
         return skipped("no valid configuration")
@@ -68,7 +68,7 @@ def ports(facts: NodeFacts) -> Finding:
     return ok(f"UDP {', '.join(shown)} {'free' if facts.status is None else 'open'}")
 
 
-def firewall(facts: NodeFacts) -> Finding:
+def firewall(facts: NodeFacts) -> Result:
     """Check that nftables accepts the packets that this node exchanges with the others."""
     if facts.config is None:
         return skipped("no valid configuration")
@@ -87,7 +87,7 @@ def firewall(facts: NodeFacts) -> Finding:
         lines = [*done.stderr.strip().splitlines(), f"nft failed with status {done.returncode}"]
         return skipped("only root may read the rules" if os.geteuid() else printable(lines[0]))
     found = check_ruleset(done.stdout, packets, saved_rules() if '"xt"' in done.stdout else {})
-    if found.state == "ok" and (tables := _legacy_tables()):
+    if isinstance(found, Passed) and found.skipped is None and (tables := _legacy_tables()):
         return skipped(f"nftables accepts the cluster's ports, but iptables-legacy also has rules: {tables}")
     return found
 
@@ -121,7 +121,7 @@ def _packets(facts: NodeFacts) -> list[Packet]:
     return found
 
 
-def check_ruleset(ruleset: str, packets: Sequence[Packet], saved: Mapping[str, str] = MappingProxyType({})) -> Finding:
+def check_ruleset(ruleset: str, packets: Sequence[Packet], saved: Mapping[str, str] = MappingProxyType({})) -> Result:
     """Check that a ruleset accepts these packets. ruleset, saved: see `PacketFilter`."""
     try:
         rules = PacketFilter(ruleset, saved)
@@ -144,7 +144,7 @@ def check_ruleset(ruleset: str, packets: Sequence[Packet], saved: Mapping[str, s
     return ok(f"nftables accepts UDP {', '.join(sorted({str(packet.target_port) for packet in packets}))}")
 
 
-def shared_interfaces(facts: NodeFacts) -> Finding:
+def shared_interfaces(facts: NodeFacts) -> Result:
     """Check that there are at least two links, and that no two share a network card, whose failure would break both."""
     if facts.config is None:
         return skipped("no valid configuration")
@@ -186,7 +186,7 @@ def physical_interfaces(interface: str, net: Path = Path("/sys/class/net")) -> s
     return set[str]().union(*(physical_interfaces(one, net) for one in own or lower)) if lower else {interface}
 
 
-def clocks(facts: NodeFacts) -> Finding:
+def clocks(facts: NodeFacts) -> Result:
     """Check that the other nodes have reported their clocks. Differences are listed among the cluster's problems."""
     from clusterd.health.clock_report import read_reports
 
@@ -207,7 +207,7 @@ def clocks(facts: NodeFacts) -> Finding:
     return ok(f"differ by at most {max(0.01, *map(abs, ahead)):.2f} s")
 
 
-def duplicates(facts: NodeFacts) -> Finding:
+def duplicates(facts: NodeFacts) -> Result:
     """Check by ARP that no other machine, such as a clone, uses this node's addresses."""
     from clusterd.host import duplicate_addresses
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from clusterd.admin.doctor.finding import Finding, ok, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, skipped, warning
 from clusterd.control.hints import after_quorum
 from clusterd.paths import JOIN_PASSWORD
 
 
-def join_password(facts: NodeFacts) -> Finding:
+def join_password(facts: NodeFacts) -> Result:
     """Check that the password was not set by an older version, which accepted weak ones.
 
     Only privileged users can check this.

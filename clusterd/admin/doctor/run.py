@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from clusterd.admin.doctor import (
     arbiter,
@@ -20,14 +20,15 @@ from clusterd.admin.doctor import (
     ssh,
     update,
 )
-from clusterd.admin.doctor.finding import Finding, problem, reported
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Passed, Result, problem
+from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.host import extensions
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem
 
-Check = Callable[[NodeFacts], Finding | None]
+Check = Callable[[NodeFacts], Result | None]
 """Returns None if its subject does not concern this cluster."""
 
 CHECKS: tuple[tuple[str, Check], ...] = (
@@ -71,32 +72,35 @@ CHECK_TIMEOUT = 15.0
 """Maximum duration of a check, in seconds."""
 
 
-def examine(facts: NodeFacts, deep: bool = False) -> list[tuple[str, Finding]]:
-    """Run all checks, and return the findings, each with the name of its check.
+def examine(facts: NodeFacts, deep: bool = False) -> list[dict[str, Any]]:
+    """Run all checks, and return their results as the rows of `--json`.
 
     deep: first have the daemon read its store back from disk, and repair any damage.
     """
     if deep:
         facts.verify_store()
-    return list(_find(facts))
+    return [to_row(name, found) for name, found in _find(facts)]
 
 
-def to_row(name: str, found: Finding) -> dict[str, object]:
-    """Return a finding for `--json`. Only warnings and problems have a code."""
-    code = found.code or f"doctor_{name.replace(' ', '_')}"
+def to_row(name: str, found: Result) -> dict[str, Any]:
+    """Return a result in the words of `doctor --json`, where an error has the state `problem`."""
+    if isinstance(found, Passed):
+        state = "ok" if found.skipped is None else None
+        row = {"name": name, "state": state, "message": found.text, "advice": found.advice or None}
+        return {**row, "code": None, "since": None, "skipped": found.skipped or None}
     return {
         "name": name,
-        "state": found.state,
-        "message": found.message,
-        "advice": found.advice or None,
-        "code": code if found.state in ("warning", "problem") else None,
-        "since": found.since,
-        "skipped": found.skipped or None,
+        "state": "problem" if found["severity"] == "error" else "warning",
+        "message": found["text"],
+        "advice": found["fix"] or None,
+        "code": found.get("code", OTHER_PROBLEM) or f"doctor_{name.replace(' ', '_')}",
+        "since": found.get("since") or None,
+        "skipped": None,
     }
 
 
-def _find(facts: NodeFacts) -> Iterator[tuple[str, Finding]]:
-    """Yield the findings of all checks, each with the problems that the daemon reports about the same subject."""
+def _find(facts: NodeFacts) -> Iterator[tuple[str, Result]]:
+    """Yield the results of all checks, each with the problems that the daemon reports about the same subject."""
     sources = extensions.load_all("problems").values()
     checks = [*CHECKS, *(row for source in sources for row in extensions.load(source.checks))]
     reports: dict[str, list[Problem]] = {name: [] for name, _ in checks}
@@ -105,22 +109,22 @@ def _find(facts: NodeFacts) -> Iterator[tuple[str, Finding]]:
         me = facts.status["node"]["id"]
         this_command = f"on {facts.status['node']['name']}: clusterctl doctor"
         for one in facts.status.get("problems", []):
-            # The other findings explain such a problem.
+            # The other results explain such a problem.
             shown: Problem = {**one, "fix": None} if one["fix"] == this_command else one
             reports.setdefault(one["check"], []).append(shown)
     for name, check in checks:
         found, known = _run_check(check, facts), reports.pop(name)
         is_new = not any(one["node"] in (None, me) for one in known)
-        if found is not None and (not known or (found.state in ("warning", "problem") and is_new)):
+        if found is not None and (not known or (not isinstance(found, Passed) and is_new)):
             yield name, found
-        yield from ((name, reported(one)) for one in known)
+        yield from ((name, one) for one in known)
     for name, unknown in reports.items():  # from a later version
-        yield from ((name, reported(one)) for one in unknown)
+        yield from ((name, one) for one in unknown)
 
 
-def _run_check(check: Check, facts: NodeFacts) -> Finding | None:
-    """Run a check and return its finding, or a problem if it takes too long, for example because a disk hangs."""
-    found: Future[Finding | None] = Future()
+def _run_check(check: Check, facts: NodeFacts) -> Result | None:
+    """Run a check and return its result, or a problem if it takes too long, for example because a disk hangs."""
+    found: Future[Result | None] = Future()
 
     def work() -> None:
         try:

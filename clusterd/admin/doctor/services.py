@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from clusterd.admin.doctor.finding import Finding, ok, problem, reported, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, problem, skipped, warning
 from clusterd.host import daily_backup, proxmox, sockets
 from clusterd.text import printable
 
@@ -14,7 +14,7 @@ _ONLY_HOST = "only checked for the host's own daemon"
 _NO_JOINS = "hosts cannot join through this node"
 
 
-def mount(facts: NodeFacts) -> Finding:
+def mount(facts: NodeFacts) -> Result:
     """Check that the cluster's files are mounted."""
     from clusterd.admin.processes import mount_point
     from clusterd.admin.processes.service import MOUNT, has_systemd
@@ -40,7 +40,7 @@ def mount(facts: NodeFacts) -> Finding:
     return ok(f"mounted in {MOUNT}")
 
 
-def web(facts: NodeFacts) -> Finding:
+def web(facts: NodeFacts) -> Result:
     """Check that clusterd-web is listening on its port and is not running as root."""
     from clusterd.admin.processes.install import is_packaged
 
@@ -66,7 +66,7 @@ def web(facts: NodeFacts) -> Finding:
     return ok(f"listens on TCP port {port}")
 
 
-def programs(facts: NodeFacts) -> Finding:
+def programs(facts: NodeFacts) -> Result:
     """Check that programs for corosync and pmxcfs can use this node."""
     from clusterd.admin import compat_problems
     from clusterd.admin.processes import replaced_units
@@ -76,13 +76,13 @@ def programs(facts: NodeFacts) -> Finding:
     if (answer := facts.query("programs")) is None:
         return skipped(facts.query_error)
     for one in compat_problems.find_problems(answer, own_host=True):
-        return Finding("warning", one["text"], one["fix"] or "clusterctl compat status", one["code"])
+        return warning(one["text"], one["fix"] or "clusterctl compat status", one["code"])
     if not answer["connected"] and not replaced_units.is_wanted():
         return skipped("clusterd-compat is not installed")
     return ok(f"{len({one['pid'] for one in answer['connected']})} programs for corosync and pmxcfs are connected")
 
 
-def backup(facts: NodeFacts) -> Finding:
+def backup(facts: NodeFacts) -> Result:
     """Check that the daily backup works, if it is enabled."""
     from clusterd.health.problems import backup_problem
 
@@ -92,7 +92,7 @@ def backup(facts: NodeFacts) -> Finding:
     if (last := daily_backup.read_last_run()) is None:
         return skipped("the daily backup is not enabled")
     if found := backup_problem(facts.status["node"]["id"], facts.status["node"]["name"], last, time.time()):
-        return reported(found)
+        return found
     try:
         times = [path.stat().st_mtime for path in daily_backup.FOLDER.iterdir() if path.suffix == ".age"]
     except FileNotFoundError:

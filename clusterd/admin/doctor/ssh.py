@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from clusterd.admin.doctor.finding import Finding, ok, skipped, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, skipped, warning
 
 
-def root_keys(facts: NodeFacts) -> Finding:
+def root_keys(facts: NodeFacts) -> Result:
     """Look for the links into the tree that `updatecerts --ssh` of version 0.3 has created."""
     from clusterd.admin import ssh_host
 

@@ -1,21 +1,21 @@
 """Reports what an update from version 0.3 means for this host. A check returns None unless it applies.
 
-A finding with the state `ok` needs no action. The release notes list all rights that were taken away.
+A result `ok` needs no action. The release notes list all rights that were taken away.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
 
-from clusterd.admin.doctor.finding import Finding, warning
 from clusterd.admin.doctor.node_facts import NodeFacts
+from clusterd.admin.doctor.result import Result, ok, warning
 from clusterd.host import daily_backup
 from clusterd.text import printable
 
 _OLD = "0.3."
 
 
-def old_nodes(facts: NodeFacts) -> Finding | None:
+def old_nodes(facts: NodeFacts) -> Result | None:
     """Name the nodes that still grant the old rights, once this node has been updated."""
     from clusterd.health.clock_report import read_reports
 
@@ -37,7 +37,7 @@ def old_nodes(facts: NodeFacts) -> Finding | None:
     return warning(text, "Update clusterd there. To see what is left to do: clusterctl update status")
 
 
-def corosync_users(facts: NodeFacts) -> Finding | None:
+def corosync_users(facts: NodeFacts) -> Result | None:
     """Describe the rights of those whom only corosync.conf admits to corosync's services."""
     from clusterd.admin.processes import replaced_units
     from clusterd.config.parser import Problems, parse
@@ -50,10 +50,10 @@ def corosync_users(facts: NodeFacts) -> Finding | None:
         f"uidgid in corosync.conf no longer lets programs for corosync with {printable(' or '.join(admitted))} set "
         "keys, change votes, stop nodes or join Pacemaker's groups"
     )
-    return Finding("ok", text, "If they need that, copy the section to a file in /etc/corosync/uidgid.d on each host")
+    return ok(text, "If they need that, copy the section to a file in /etc/corosync/uidgid.d on each host")
 
 
-def heuristics(facts: NodeFacts) -> Finding | None:
+def heuristics(facts: NodeFacts) -> Result | None:
     """Name a possible cause of heuristics that fail on this node. The daemon reports the failure itself."""
     if facts.status is None:
         return None
@@ -61,10 +61,10 @@ def heuristics(facts: NodeFacts) -> Finding | None:
     if all((one.get("code"), one["node"]) != failed for one in facts.status.get("problems", [])):
         return None
     text = "unlike in version 0.3, they run neither as root nor with the daemon's capabilities, such as CAP_NET_ADMIN"
-    return Finding("ok", text, "If one needs these, let a service of root's do the test, and check its result instead")
+    return ok(text, "If one needs these, let a service of root's do the test, and check its result instead")
 
 
-def old_backups(facts: NodeFacts) -> Finding | None:
+def old_backups(facts: NodeFacts) -> Result | None:
     """Count the daily backups from before the update."""
     count = 0
     with suppress(OSError):  # there was no update, or this user cannot see them
@@ -77,4 +77,4 @@ def old_backups(facts: NodeFacts) -> Finding | None:
         f"version 0.3 made {count} of the backups in {daily_backup.FOLDER}. Such backups contain the key of the "
         "certificate authority and the key for the arbiter, and a script needs --unverified to restore them"
     )
-    return Finding("ok", text, "Once you have enough newer ones, delete them and their copies")
+    return ok(text, "Once you have enough newer ones, delete them and their copies")

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from clusterd.admin import create
 from clusterd.admin.importing import channel, host_checks, old_config, progress, to_clusterd, to_corosync
 from clusterd.admin.importing.channel import Channel
-from clusterd.admin.importing.findings import Findings
+from clusterd.admin.importing.findings import Findings, describe
 from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.key_agreement import KeyAgreement
 from clusterd.admin.importing.lockstep import NO_KEY, RUN, Lockstep, Stack
@@ -147,7 +147,9 @@ def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, s
     seconds: how long to wait for the other nodes. Ctrl-C ends the wait.
     """
     lockstep = changeover.lockstep
-    lockstep.add_facts(dry_run=True, problem="".join(one.located for one in findings.problems[:1])[:_QUOTED])
+    lockstep.add_facts(
+        dry_run=True, problem="".join(describe(one, with_fix=False) for one in findings.problems[:1])[:_QUOTED]
+    )
     others = changeover.expected - {lockstep.me}
     with reports.exchange_reports(lockstep), contextlib.suppress(KeyboardInterrupt):
         wait_until(lambda: not others - lockstep.reports.keys() - reports.other_key, seconds, _POLL)

@@ -4,36 +4,30 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 from clusterd.client import ClientError, Failed
+from clusterd.control.codes import OTHER_PROBLEM
+from clusterd.control.responses.status import Problem
+from clusterd.health import problems as health
 from clusterd.text import plural
 
 MAX_PROBLEMS = 100
 """Problems that are listed. A damaged database may have one in every row."""
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """A problem, a conversion or a warning.
+class FileProblem(Problem):
+    """A problem that may concern a line of a file. Lines are those of the file as it is before the change."""
 
-    hint:       what to do about it, or "".
-    file, line: the place that it is about, or None. Lines are those of the file as it is before the change.
-    """
+    file: str | None
+    line: int | None
 
-    message: str
-    hint: str = ""
-    file: str | None = None
-    line: int | None = None
 
-    @property
-    def located(self) -> str:
-        """The message, after its place."""
-        return f"{self.file}:{self.line}: {self.message}" if self.file else self.message
-
-    def __str__(self) -> str:
-        return f"{self.located} ({self.hint})" if self.hint else self.located
+def describe(one: FileProblem, with_fix: bool = True) -> str:
+    """Return a problem as `file:line: text (fix)`, without the parts that it lacks."""
+    text = f"{one['file']}:{one['line']}: {one['text']}" if one["file"] else one["text"]
+    return f"{text} ({one['fix']})" if with_fix and one["fix"] else text
 
 
 @dataclass(slots=True)
@@ -41,13 +35,13 @@ class Findings:
     """The result of a preparation.
 
     problems:    what prevents the change.
-    conversions: what the change does to the configuration.
+    conversions: what the change does to the configuration, each with `file`, `line` and `message`.
     warnings:    what works differently afterwards, or not at all.
     """
 
-    problems: list[Finding] = field(default_factory=list)
-    conversions: list[Finding] = field(default_factory=list)
-    warnings: list[Finding] = field(default_factory=list)
+    problems: list[FileProblem] = field(default_factory=list)
+    conversions: list[dict[str, Any]] = field(default_factory=list)
+    warnings: list[FileProblem] = field(default_factory=list)
     _kind: type[ClientError] = Failed  # of the first problem, which determines the exit status
     _unlisted: int = 0
 
@@ -55,13 +49,15 @@ class Findings:
         """Add a problem."""
         if not self.problems:
             self._kind = type(error)
+        found = health.error("import", None, error.message, error.hint, code=OTHER_PROBLEM)
         if len(self.problems) >= MAX_PROBLEMS:
             self._unlisted += 1
-        elif (problem := Finding(error.message, error.hint, file, line)) not in self.problems:
+        elif (problem := FileProblem(**found, file=file, line=line)) not in self.problems:
             self.problems.append(problem)
 
-    def warn(self, message: str, hint: str = "") -> None:
-        self.warnings.append(Finding(message, hint))
+    def warn(self, message: str, hint: str = "", file: str | None = None, line: int | None = None) -> None:
+        found = health.warning("import", None, message, hint, code=OTHER_PROBLEM)
+        self.warnings.append(FileProblem(**found, file=file, line=line))
 
     @contextlib.contextmanager
     def attempt(self) -> Iterator[None]:
@@ -73,10 +69,6 @@ class Findings:
         except OSError as error:
             self.refuse(Failed(f"{error.filename}: {error.strerror}" if error.filename else str(error)))
 
-    def describe_conversions(self) -> list[dict[str, Any]]:
-        """Return the conversions for `--json`."""
-        return [{"file": one.file, "line": one.line, "message": one.message} for one in self.conversions]
-
     def raise_problems(self, host: str) -> None:
         """Raise a ClientError with all problems, if there are any. host: the name of this host."""
         if not self.problems:
@@ -86,8 +78,11 @@ class Findings:
         raise self._kind(
             text,
             "run the command again when all is fixed",
-            problems=[str(problem) for problem in self.problems],
-            findings=[asdict(problem) for problem in self.problems],
-            conversions=self.describe_conversions(),
-            warnings=[str(warning) for warning in self.warnings],
+            problems=[describe(problem) for problem in self.problems],
+            findings=[
+                {"message": one["text"], "hint": one["fix"], "file": one["file"], "line": one["line"]}
+                for one in self.problems
+            ],
+            conversions=self.conversions,
+            warnings=[describe(warning) for warning in self.warnings],
         )

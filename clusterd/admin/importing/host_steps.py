@@ -15,7 +15,7 @@ from clusterd.admin import create
 from clusterd.admin.addresses import resolve_address
 from clusterd.admin.importing import channel, old_config, pacemaker, pmxcfs_database, programs, progress
 from clusterd.admin.importing.changeover import Changeover
-from clusterd.admin.importing.findings import Finding, Findings
+from clusterd.admin.importing.findings import Findings, describe
 from clusterd.admin.importing.lockstep import Lockstep
 from clusterd.admin.importing.programs import CLUSTER_MANAGER, COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS, QDEVICE
 from clusterd.admin.importing.progress import Progress
@@ -148,7 +148,7 @@ class HostChangeover(Changeover):
             if len(missing) == len(self._own):
                 findings.refuse(Failed(sentence, hint), file, line)
             else:
-                findings.warnings.append(Finding(f"{sentence}; the link stays down", hint, file, line))
+                findings.warn(f"{sentence}; the link stays down", hint, file, line)
 
     def _check_node_attributes(self, text: bytes, findings: Findings) -> None:
         """Refuse to change the id of a node for which Pacemaker stores attributes. It would forget them."""
@@ -177,7 +177,7 @@ class HostChangeover(Changeover):
         self.find_differences(findings)
         findings.raise_problems(socket.gethostname())
         for warning in findings.warnings:
-            self.report.warn(str(warning))
+            self.report.warn(describe(warning))
         reports = self.lockstep.reports.values()
         kept = all(report.facts["maintenance"] for report in reports) and self._new.maintenance
         unmanaged = sum(not report.facts.get("pacemaker", True) for report in reports)

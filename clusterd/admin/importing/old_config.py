@@ -14,7 +14,7 @@ from shlex import quote
 
 from clusterd.admin.addresses import resolve_address
 from clusterd.admin.importing import conversion, programs
-from clusterd.admin.importing.findings import Finding, Findings
+from clusterd.admin.importing.findings import Findings
 from clusterd.admin.importing.line_edits import LineEdits
 from clusterd.client import Conflict, Failed
 from clusterd.config import amend, authkey, device_section
@@ -69,7 +69,9 @@ def try_conversion(text: bytes, names: Mapping[NodeId, str], findings: Findings)
     problems = conversion.convert(
         edits, lambda node, ip: socket.gethostname() if parse_ip(ip) in own else names.get(node)
     )
-    findings.conversions += [Finding(note.sentence, "", file, note.line) for note in sorted(edits.notes)]
+    findings.conversions += [
+        {"file": file, "line": note.line, "message": note.sentence} for note in sorted(edits.notes)
+    ]
     for number, node in enumerate(edits.root.merged("nodelist").named("node"), 2):
         edits.set(node, "identity", f"{number:064x}", "")
     converted, origins = edits.render()
@@ -86,7 +88,7 @@ def try_conversion(text: bytes, names: Mapping[NodeId, str], findings: Findings)
         return None
     for warning in config.warnings:
         line, _, sentence = warning.removeprefix(f"{file}:").partition(": ")
-        findings.warnings.append(Finding(sentence, "", file, origins[int(line) - 1]))
+        findings.warn(sentence, "", file, origins[int(line) - 1])
     _warn_about_token(edits, config, findings)
     return config
 

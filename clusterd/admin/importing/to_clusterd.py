@@ -114,7 +114,7 @@ class ToClusterd(HostChangeover):
         if not findings.problems:  # nodes without a name get that of their host, which two of them may share
             old_config.try_conversion(self.read_old_config(), self._collect("host"), named := Findings())
             for problem in named.problems:
-                findings.refuse(Conflict(problem.message, problem.hint), problem.file, problem.line)
+                findings.refuse(Conflict(problem["text"], problem["fix"] or ""), problem["file"], problem["line"])
 
     def _collect(self, fact: str) -> dict[NodeId, Any]:
         """Return one fact of each node that has reported it."""
@@ -129,7 +129,7 @@ class ToClusterd(HostChangeover):
         if self.provides_files():
             image = _read_files(text, findings := Findings())
             if findings.problems:  # a program has written the file after the check
-                raise Failed(findings.problems[0].message, "go back, and then " + findings.problems[0].hint)
+                raise Failed(findings.problems[0]["text"], f"go back, and then {findings.problems[0]['fix']}")
             with place.owner_rights():
                 new_host.write_store(place, image, self.config.me)
             self.report(f"imported {len(image.entries)} files and directories of pmxcfs")

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol
 from clusterd.admin import storages
 from clusterd.admin.importing import drive, progress
 from clusterd.admin.importing.channel import Channel
-from clusterd.admin.importing.findings import Findings
+from clusterd.admin.importing.findings import Findings, describe
 from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.lockstep import Stack
 from clusterd.admin.report import Recorder, Report
@@ -59,15 +59,15 @@ def change_stack(
             resume.lock_host_files(paths)
     prepared = drive.prepare(paths, target, without, findings, recorder, operator.is_present and not operator.confirmed)
     for conversion in findings.conversions:
-        operator.note(str(conversion))
+        operator.note("{file}:{line}: {message}".format_map(conversion))
     unchecked = _rehearse(*prepared, findings, operator) if prepared and dry_run else []
     for warning in findings.warnings:
-        recorder.warn(str(warning))
+        recorder.warn(describe(warning))
     findings.raise_problems(socket.gethostname())
     assert prepared is not None
     changeover, channel = prepared
     cluster, names = changeover.config.cluster_name, [node.name for node in changeover.config.transport.nodes.values()]
-    result = {"cluster": cluster, "stack": target, "dry_run": dry_run, "conversions": findings.describe_conversions()}
+    result = {"cluster": cluster, "stack": target, "dry_run": dry_run, "conversions": findings.conversions}
     plan = f"{cluster} ({', '.join(names)}) can move to {target}"
     if dry_run:
         result |= {"changed": [], "warnings": recorder.warnings, "steps": [], "unchecked": unchecked}

@@ -83,7 +83,7 @@ def check(
     def human() -> Any:
         from clusterd.cli.network import render
 
-        return render.measurements(result["probes"], result["findings"])
+        return render.measurements(result["probes"], result["findings"], result["fit"])
 
     ui.print_answer(result, human)
     return 1 if result["fit"] == "bad" else 0

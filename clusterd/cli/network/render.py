@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from rich.console import Group, RenderableType
 from rich.padding import Padding
@@ -11,7 +12,6 @@ from rich.text import Text
 
 from clusterd.cli.output import printable
 from clusterd.control.responses.network import ProbeRow
-from clusterd.netcheck.findings import Finding, worst_level
 from clusterd.text import format_milliseconds, format_percent
 
 _COLORS = {"good": "green", "usable": "yellow", "bad": "bold red"}
@@ -24,7 +24,7 @@ _SUMMARY = {
 _NOT_LISTENING = "Some hosts could not be measured, because clusterd is not running there."
 
 
-def measurements(rows: Sequence[ProbeRow], findings: Sequence[Finding]) -> RenderableType:
+def measurements(rows: Sequence[ProbeRow], findings: Sequence[dict[str, Any]], fit: str) -> RenderableType:
     """Return a table with one row per path, sorted by link, followed by the findings and a summary."""
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
     for name in ("Link", "To", "Address"):
@@ -42,12 +42,11 @@ def measurements(rows: Sequence[ProbeRow], findings: Sequence[Finding]) -> Rende
             lines.append(Padding(Text(printable(finding["advice"])), (0, 0, 0, 2)))
         if finding["command"]:
             lines.append(Padding(Text(finding["command"], "bold"), (0, 0, 0, 4)))
-    fit = worst_level(findings)
     summary = _NOT_LISTENING if _only_refused(rows, findings) else _SUMMARY[fit]
     return Group(*lines, Text(""), Text(summary, _COLORS[fit]))
 
 
-def _only_refused(rows: Sequence[ProbeRow], findings: Sequence[Finding]) -> bool:
+def _only_refused(rows: Sequence[ProbeRow], findings: Sequence[dict[str, Any]]) -> bool:
     """Return True if the only problems are hosts that refuse the packets because no process is listening there."""
     refused = {(row["link"], row["name"]) for row in rows if row["state"] == "refused"}
     bad = {(finding["link"], name) for finding in findings if finding["level"] == "bad" for name in finding["nodes"]}

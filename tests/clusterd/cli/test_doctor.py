@@ -26,6 +26,7 @@ from clusterd.host import disk_probe, sockets
 from clusterd.jobs import certificate_renewal
 from clusterd.mount import mounting
 from clusterd.state.config_files import DaemonOptions
+from tests.clusterd.admin.doctor.rows import shown, state_and_message
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import CONFIG, FakeBackend
@@ -81,22 +82,22 @@ def test_hanging_disk_does_not_block_other_checks(ctl: Ctl, monkeypatch: pytest.
 
 def test_the_daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """If the daemon does not answer, the finding contains the reason and advice."""
-    assert daemon.running(patient(tmp_path)).state == "ok"
+    assert shown(daemon.running(patient(tmp_path)))["state"] == "ok"
     found = daemon.running(patient(tmp_path, running=False, query_error="no daemon answers"))
-    assert (found.state, found.advice) == ("problem", "clusterctl start")
-    assert found.message.startswith("no daemon answers")
+    assert (shown(found)["state"], shown(found)["advice"]) == ("problem", "clusterctl start")
+    assert shown(found)["message"].startswith("no daemon answers")
     monkeypatch.setattr(service, "has_systemd", lambda: False)
     (tmp_path / "clusterd.log").write_bytes(b"x" * 100_000 + b"\ncannot start: \xff no such address\n")
-    assert "; last log line: cannot start: " in daemon.running(patient(tmp_path, running=False)).message
+    assert "; last log line: cannot start: " in shown(daemon.running(patient(tmp_path, running=False)))["message"]
     hangs = daemon.running(patient(tmp_path, running=False, query_error="no answer", is_hung=True))
-    assert hangs.advice == "The daemon may be hung. To restart it: clusterctl stop && clusterctl start"
+    assert shown(hangs)["advice"] == "The daemon may be hung. To restart it: clusterctl stop && clusterctl start"
 
 
 def test_quorum(tmp_path: Path):
     backend = FakeBackend()
-    assert daemon.quorum(patient(tmp_path)).state == "ok"
+    assert shown(daemon.quorum(patient(tmp_path)))["state"] == "ok"
     backend.members, backend.quorate = [1], False
-    assert daemon.quorum(patient(tmp_path, status=backend.status())).state == "problem"
+    assert shown(daemon.quorum(patient(tmp_path, status=backend.status())))["state"] == "problem"
 
 
 def test_reported_problems_have_rows(ctl: Ctl, node: ServedNode):
@@ -131,34 +132,36 @@ def test_doctor_does_not_advise_to_run_itself(ctl: Ctl, node: ServedNode):
 
 def test_invalid_configuration(tmp_path: Path):
     """The finding contains the first error with its line, and the command that prints all errors."""
-    assert configuration.file(patient(tmp_path)).state == "ok"
+    assert shown(configuration.file(patient(tmp_path)))["state"] == "ok"
     found = configuration.file(patient(tmp_path, CONFIG.replace("cluster_name: lab", "cluster_name:")))
-    assert found.state == "problem"
-    assert "corosync.conf:" in found.message and found.advice.startswith("clusterd --check")
+    assert shown(found)["state"] == "problem"
+    assert "corosync.conf:" in shown(found)["message"] and shown(found)["advice"].startswith("clusterd --check")
     odd = configuration.file(patient(tmp_path, CONFIG.replace("version: 2\n", "version: 2\n  tokn: 5\n")))
-    assert (odd.state, "did you mean token?" in odd.message) == ("warning", True)
+    assert (shown(odd)["state"], "did you mean token?" in shown(odd)["message"]) == ("warning", True)
     missing = tmp_path / "none"
     missing.mkdir()
-    assert configuration.file(patient(missing, None)).message.endswith("does not exist: this host is not in a cluster")
+    assert shown(configuration.file(patient(missing, None)))["message"].endswith(
+        "does not exist: this host is not in a cluster"
+    )
 
 
 def test_file_differs_from_active_configuration(tmp_path: Path):
     """A warning appears if the file was edited, but `clusterctl config reload` was forgotten."""
-    assert configuration.active(patient(tmp_path)).state == "ok"
+    assert shown(configuration.active(patient(tmp_path)))["state"] == "ok"
     found = configuration.active(patient(tmp_path, active_text=CONFIG + "# before\n"))
-    assert found.state == "warning"
-    assert "clusterctl config reload" in found.advice
+    assert shown(found)["state"] == "warning"
+    assert "clusterctl config reload" in shown(found)["advice"]
 
 
 def test_keys_do_not_match_configuration(tmp_path: Path):
     """The text is that of `clusterd --check` and never contains key material."""
-    assert configuration.keys(patient(tmp_path)).state == "problem"
+    assert shown(configuration.keys(patient(tmp_path)))["state"] == "problem"
     authkey.make_authkey(tmp_path / "authkey")
     write_durably(tmp_path / "identity.key", bytes(32))
     identity = authkey.public_half(bytes(32)).hex()
     found = configuration.keys(patient(tmp_path))
-    assert "does not match the identity listed for n1" in found.message
-    assert configuration.keys(patient(tmp_path, CONFIG.replace("01" * 32, identity))).state == "ok"
+    assert "does not match the identity listed for n1" in shown(found)["message"]
+    assert shown(configuration.keys(patient(tmp_path, CONFIG.replace("01" * 32, identity))))["state"] == "ok"
 
 
 @pytest.mark.parametrize("left, said", [(12.3, "expires in 12 days"), (0.0, "has expired")])
@@ -166,7 +169,7 @@ def test_expiring_certificate(node: ServedNode, monkeypatch: pytest.MonkeyPatch,
     monkeypatch.setattr(certificate_renewal, "read_certificates", lambda client: (made(), {}))
     monkeypatch.setattr(certificate_renewal.certificates, "days_left", lambda certificate, now: left)
     found = NodeFacts(Terminal(node.path))
-    assert certificates.certificates(found)[:3] == (
+    assert tuple(shown(certificates.certificates(found))[key] for key in ("state", "message", "advice")) == (
         "problem",
         f"the certificate of hp1 {said}",
         "clusterctl updatecerts",
@@ -175,11 +178,14 @@ def test_expiring_certificate(node: ServedNode, monkeypatch: pytest.MonkeyPatch,
 
 def test_address_of_another_host(tmp_path: Path):
     """An address that no socket can be bound to is a problem. Names that do not resolve are reported first."""
-    assert configuration.addresses(patient(tmp_path)).state == "ok"
+    assert shown(configuration.addresses(patient(tmp_path)))["state"] == "ok"
     elsewhere = configuration.addresses(patient(tmp_path, CONFIG.replace("127.77.1.1\n", "192.0.2.1\n")))
-    assert (elsewhere.state, elsewhere.message) == ("problem", "link 1: this host does not have the address 192.0.2.1")
+    assert (shown(elsewhere)["state"], shown(elsewhere)["message"]) == (
+        "problem",
+        "link 1: this host does not have the address 192.0.2.1",
+    )
     unknown = configuration.addresses(patient(tmp_path, CONFIG.replace("127.77.1.2\n", "no-such.invalid\n")))
-    assert (unknown.state, unknown.message) == ("problem", "cannot resolve no-such.invalid")
+    assert (shown(unknown)["state"], shown(unknown)["message"]) == ("problem", "cannot resolve no-such.invalid")
 
 
 def test_port_used_by_another_process(tmp_path: Path):
@@ -191,16 +197,16 @@ def test_port_used_by_another_process(tmp_path: Path):
         ports = [f"  interface {{\n    linknumber: {link}\n    mcastport: {port + link}\n  }}\n" for link in (0, 1)]
         text = CONFIG.replace("version: 2\n", "version: 2\n" + "".join(ports))
         found = network.ports(patient(tmp_path, text, pid=1))
-        assert found.state == "problem"
-        assert f"link 0: UDP port {port} of 127.77.0.1 is used by " in found.message
-        assert f"(pid {os.getpid()})" in found.message
-        assert network.ports(patient(tmp_path, text, running=False, is_hung=True)).skipped == "no daemon"
+        assert shown(found)["state"] == "problem"
+        assert f"link 0: UDP port {port} of 127.77.0.1 is used by " in shown(found)["message"]
+        assert f"(pid {os.getpid()})" in shown(found)["message"]
+        assert shown(network.ports(patient(tmp_path, text, running=False, is_hung=True)))["skipped"] == "no daemon"
         assert sockets.socket_owners([one.inode for one in sockets.udp_sockets() if one.port == port]).keys() == {
             os.getpid()
         }
     closed = network.ports(patient(tmp_path, text))
-    assert (closed.state, "is not open" in closed.message) == ("problem", True)
-    assert network.ports(patient(tmp_path, text, running=False)).state == "ok"
+    assert (shown(closed)["state"], "is not open" in shown(closed)["message"]) == ("problem", True)
+    assert shown(network.ports(patient(tmp_path, text, running=False)))["state"] == "ok"
 
 
 def test_unknown_owner_of_a_port_is_not_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -209,7 +215,7 @@ def test_unknown_owner_of_a_port_is_not_in_order(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(sockets, "udp_sockets", lambda: bound)
     monkeypatch.setattr(sockets, "socket_owners", lambda inodes: {})
     found = network.ports(patient(tmp_path))
-    assert found[:2] == (None, "skipped: UDP 5405, 5406 open, but only root can see the owning process")
+    assert state_and_message(found) == (None, "skipped: UDP 5405, 5406 open, but only root can see the owning process")
 
 
 def test_reads_sockets_of_both_families():
@@ -237,7 +243,7 @@ def test_unknown_card_is_not_in_order(tmp_path: Path):
     """Two links may share a card if the address of one of them is not on this host."""
     text = CONFIG.replace("127.77.1.1\n", "192.0.2.1\n")
     found = network.shared_interfaces(patient(tmp_path, text))
-    assert found[:2] == (None, "skipped: this host does not have the address of link 1")
+    assert state_and_message(found) == (None, "skipped: this host does not have the address of link 1")
 
 
 def test_finds_card_below_bridge_or_vlan(tmp_path: Path):
@@ -269,30 +275,33 @@ def lines(version: str, ahead: float) -> list[dict[str, Any]]:
 def test_clocks(tmp_path: Path):
     """Without enough reports, the clocks count as not checked."""
     heard = {"n2": lines("0.1.0", 0.002), "n3": lines("0.1.0", -0.9)}
-    assert network.clocks(patient(tmp_path, clock_reports=heard))[:2] == ("ok", "differ by at most 0.90 s")
+    assert state_and_message(network.clocks(patient(tmp_path, clock_reports=heard))) == (
+        "ok",
+        "differ by at most 0.90 s",
+    )
     found = network.clocks(patient(tmp_path, clock_reports={"n2": heard["n2"]}))
-    assert found[:2] == (None, "skipped: not enough reports yet from n3")
+    assert state_and_message(found) == (None, "skipped: not enough reports yet from n3")
 
 
 def test_unreported_versions(tmp_path: Path):
     """A node that has not reported its version yet counts as not checked."""
     same = {"n2": lines("0.1.0", 0.0), "n3": lines("0.1.0", 0.0)}
-    assert daemon.versions(patient(tmp_path, clock_reports=same)).state == "ok"
-    assert daemon.versions(patient(tmp_path, clock_reports={"n2": same["n2"]})).state is None
+    assert shown(daemon.versions(patient(tmp_path, clock_reports=same)))["state"] == "ok"
+    assert shown(daemon.versions(patient(tmp_path, clock_reports={"n2": same["n2"]})))["state"] is None
 
 
 def test_disk_speed_and_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Real fsyncs are measured, and no file is left behind."""
     before = {path.name for path in tmp_path.iterdir()}
     found = disk.speed(patient(tmp_path))
-    assert found.message.startswith("an fsync takes ")
+    assert shown(found)["message"].startswith("an fsync takes ")
     assert {path.name for path in tmp_path.iterdir()} - before == {"corosync.conf"}
     monkeypatch.setattr(disk_probe, "time_writes", lambda _, count: [0.011] * count)
-    assert disk.speed(patient(tmp_path)).state == "warning"
+    assert shown(disk.speed(patient(tmp_path)))["state"] == "warning"
     for free, state in ((4 << 30, "ok"), (500 << 20, "warning"), (1 << 20, "problem")):
         full = cast(Any, type("Full", (), {"f_bavail": free, "f_frsize": 1}))
         monkeypatch.setattr(os, "statvfs", lambda path, full=full: full)
-        assert disk.space(patient(tmp_path)).state == state
+        assert shown(disk.space(patient(tmp_path)))["state"] == state
 
 
 def test_the_command_itself_does_not_write_to_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -300,7 +309,10 @@ def test_the_command_itself_does_not_write_to_the_disk(tmp_path: Path, monkeypat
     monkeypatch.setattr(os, "fsync", lambda fd: pytest.fail("it writes"))
     monkeypatch.setattr(disk_probe, "TIMEOUT", 0.0)
     found = disk.speed(patient(tmp_path, running=False))
-    assert (found.state, found.message) == ("problem", f"{tmp_path}: the disk did not respond within 0 s")
+    assert (shown(found)["state"], shown(found)["message"]) == (
+        "problem",
+        f"{tmp_path}: the disk did not respond within 0 s",
+    )
 
 
 def test_a_disk_that_the_daemon_cannot_write_to_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -308,17 +320,17 @@ def test_a_disk_that_the_daemon_cannot_write_to_is_left_alone(tmp_path: Path, mo
     assert facts.status is not None
     facts.status["store"]["state"] = "disk_error"
     monkeypatch.setattr(disk_probe, "time_writes", lambda *_: pytest.fail("it writes"))
-    assert disk.speed(facts).state == "problem"
+    assert shown(disk.speed(facts))["state"] == "problem"
 
 
 def test_scheduling_and_memory(tmp_path: Path):
     """This test process has neither real-time priority nor locked memory, like a daemon started without its unit."""
     found = patient(tmp_path)
     if os.sched_getscheduler(0) == os.SCHED_OTHER:
-        assert daemon.realtime(found).state == "warning"
-    assert daemon.memory(found).state == "warning"
+        assert shown(daemon.realtime(found))["state"] == "warning"
+    assert shown(daemon.memory(found))["state"] == "warning"
     quiet = patient(tmp_path, CONFIG + "system {\n  sched_rr: no\n}\n")
-    assert daemon.realtime(quiet).state == "ok"
+    assert shown(daemon.realtime(quiet))["state"] == "ok"
 
 
 @pytest.mark.parametrize(
@@ -328,23 +340,27 @@ def test_scheduling_and_memory(tmp_path: Path):
 def test_last_read_of_the_store(tmp_path: Path, age: float, damage: str | None, repaired: bool, state: str):
     status = FakeBackend().status()
     status["store"]["verified"] = {"time": time.time() - age, "damage": damage, "repaired": repaired}
-    assert disk.store(patient(tmp_path, status=status)).state == state
+    assert shown(disk.store(patient(tmp_path, status=status)))["state"] == state
 
 
 @pytest.mark.parametrize("nodes, state", [(1, None), (2, "warning"), (3, None)])
 def test_only_two_nodes_need_an_arbiter(tmp_path: Path, nodes: int, state: str | None):
     status = FakeBackend().status()
     del status["nodes"][nodes:]
-    assert arbiter.arbiter(patient(tmp_path, status=status)).state == state
+    assert shown(arbiter.arbiter(patient(tmp_path, status=status)))["state"] == state
 
 
 def test_a_daemon_with_a_wrong_configuration_cannot_simply_be_started(tmp_path: Path):
-    assert daemon.running(patient(tmp_path, "totem {", running=False)).advice.startswith("Correct the configuration")
+    assert shown(daemon.running(patient(tmp_path, "totem {", running=False)))["advice"].startswith(
+        "Correct the configuration"
+    )
 
 
 def test_a_running_daemon_is_not_started_again_to_gain_rights(tmp_path: Path):
     """It would only fail on the ports of the first one."""
-    assert daemon.memory(patient(tmp_path)).advice.startswith(f"As root: kill {os.getpid()}, then clusterctl start")
+    assert shown(daemon.memory(patient(tmp_path)))["advice"].startswith(
+        f"As root: kill {os.getpid()}, then clusterctl start"
+    )
 
 
 def test_quarantined_writes(tmp_path: Path):
@@ -353,7 +369,7 @@ def test_quarantined_writes(tmp_path: Path):
 
     def found(age: float, planned: bool) -> str:
         kept = {"id": "a1", "time": time.time() - age, "kind": "tail", "planned": planned}
-        return disk.quarantine(patient(tmp_path, query=lambda _: {"discarded": [kept]})).state
+        return shown(disk.quarantine(patient(tmp_path, query=lambda _: {"discarded": [kept]})))["state"]
 
     assert found(60.0, False) == "warning"
     assert found(8 * 86400.0, False) == "ok"
@@ -363,13 +379,13 @@ def test_quarantined_writes(tmp_path: Path):
 def test_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(mounting, "mounted_type", lambda _: None)
     found = services.mount(patient(tmp_path))
-    assert (found.state, found.message) == ("warning", "/etc/pve is not mounted")
+    assert (shown(found)["state"], shown(found)["message"]) == ("warning", "/etc/pve is not mounted")
     monkeypatch.setattr(mounting, "mounted_type", lambda _: "fuse")
-    assert services.mount(patient(tmp_path)).message == "another file system (fuse) is mounted in /etc/pve"
+    assert shown(services.mount(patient(tmp_path)))["message"] == "another file system (fuse) is mounted in /etc/pve"
     monkeypatch.setattr(mounting, "mounted_type", lambda _: "fuse.clusterd")
     monkeypatch.setattr(os, "statvfs", lambda _: None)
-    assert services.mount(patient(tmp_path)).state == "ok"
-    assert services.mount(patient(tmp_path, running=False)).state is None
+    assert shown(services.mount(patient(tmp_path)))["state"] == "ok"
+    assert shown(services.mount(patient(tmp_path, running=False)))["state"] is None
 
 
 @pytest.mark.parametrize("hangs", [True, False])
@@ -387,7 +403,10 @@ def test_a_mount_that_does_not_respond(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setattr(os, "statvfs", statvfs)
     found = services.mount(patient(tmp_path))
     over.set()
-    assert (found.state, found.message) == ("problem", "/etc/pve is mounted, but clusterd-mount does not respond")
+    assert (shown(found)["state"], shown(found)["message"]) == (
+        "problem",
+        "/etc/pve is mounted, but clusterd-mount does not respond",
+    )
 
 
 def test_a_silent_arbiter_is_not_blamed_on_a_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -398,14 +417,16 @@ def test_a_silent_arbiter_is_not_blamed_on_a_disk(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(arbiter, "_check_connection", lambda *_: over.wait(1))
     found = arbiter.arbiter(patient(tmp_path, status=status))
     over.set()
-    assert found.message == "pi did not respond within 0.01 s"
-    assert found.advice == "On pi: clusterd-qnetd status; if that works, check the network to its TCP port 5403"
+    assert shown(found)["message"] == "pi did not respond within 0.01 s"
+    assert (
+        shown(found)["advice"] == "On pi: clusterd-qnetd status; if that works, check the network to its TCP port 5403"
+    )
 
 
 def test_a_service_without_access_to_sockets_skips_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """The web service sees only processes in /proc."""
     monkeypatch.setattr(sockets, "tcp_sockets", lambda: Path("/proc/net/missing").read_text())
-    assert services.web(patient(tmp_path)).message == "skipped: only root can see the open ports"
+    assert shown(services.web(patient(tmp_path)))["message"] == "skipped: only root can see the open ports"
 
 
 def test_web_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -419,7 +440,7 @@ def test_web_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         )
         monkeypatch.setattr(services, "_web_service_user", lambda _: user)
         one = services.web(patient(tmp_path))
-        return one.state, one.message
+        return shown(one)["state"], shown(one)["message"]
 
     assert found(None) == ("warning", "no process listens on TCP port 8006: hosts cannot join through this node")
     assert found((7, "python"), user=995) == ("ok", "listens on TCP port 8006")
@@ -439,7 +460,7 @@ def test_password_of_an_older_version(tmp_path: Path, monkeypatch: pytest.Monkey
             return {"data": data}
 
         monkeypatch.setattr(facts, "client", lambda: nullcontext(SimpleNamespace(cat=cat)))
-        return password.join_password(facts)[:2]
+        return state_and_message(password.join_password(facts))
 
     older = "the password for adding nodes was set by an older version, which accepted weak ones"
     assert finding(file) == ("ok", "the password for adding nodes is not easy to guess")

@@ -14,6 +14,7 @@ from clusterd.admin.doctor import certificates, update
 from clusterd.admin.processes import replaced_units
 from clusterd.auth.certificates import create_authority
 from clusterd.host import daily_backup
+from tests.clusterd.admin.doctor.rows import shown
 from tests.clusterd.config.samples import three
 
 
@@ -29,7 +30,7 @@ def facts(version: str = "0.4.0", problems: tuple[object, ...] = (), **known: ob
 def test_an_updated_node_names_the_online_nodes_that_are_not(own: str, others: str, is_found: bool):
     reports = {name: [{"time": 1.0, "text": f"{others}:1.0"}] for name in ("n1", "n2", "n3")}
     found = update.old_nodes(facts(own, clock_reports=reports))
-    assert (found is not None and "runs on n2." in found.message) if is_found else found is None
+    assert (found is not None and "runs on n2." in shown(found)["message"]) if is_found else found is None
 
 
 @pytest.mark.parametrize(
@@ -40,7 +41,7 @@ def test_users_in_corosync_conf_matter_only_to_programs_for_corosync(
 ):
     monkeypatch.setattr(replaced_units, "is_wanted", lambda: compat)
     found = update.corosync_users(facts(active_text=three() + section))
-    assert (found is not None and "uid anna" in found.message) if section and compat else found is None
+    assert (found is not None and "uid anna" in shown(found)["message"]) if section and compat else found is None
 
 
 @pytest.mark.parametrize(("code", "node"), [("heuristics_failed", 1), ("heuristics_failed", 2), ("node_offline", 1)])
@@ -56,7 +57,7 @@ def test_only_backups_from_before_the_update_are_counted(tmp_path: Path, monkeyp
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (time, time))
     found = update.old_backups(facts())
-    assert found is not None and "made 2 of" in found.message
+    assert found is not None and "made 2 of" in shown(found)["message"]
     daily_backup.UPDATED.unlink()
     assert update.old_backups(facts()) is None
 
@@ -73,4 +74,8 @@ def test_the_authority_in_the_system_store_is_found_with_its_file(
     (tmp_path / "bundle").write_bytes(made["foreign"] + made[trusted])
     monkeypatch.setattr(certificates, "_STORES", [(tmp_path / "bundle", tmp_path / "added", "rebuild")])
     found = certificates.trust_store(facts(query=lambda *_: {"files": [{"data": made["present"]}]}))
-    assert (found is not None and f"from {tmp_path}/added/b.crt, and" in found.advice) if is_found else found is None
+    assert (
+        (found is not None and f"from {tmp_path}/added/b.crt, and" in shown(found)["advice"])
+        if is_found
+        else found is None
+    )

@@ -6,14 +6,15 @@ from typing import Any
 
 import pytest
 
+from clusterd.admin.network_check import describe_network
 from clusterd.host.interfaces import InterfaceAddress
-from clusterd.netcheck.findings import Finding, judge_network, list_hosts, worst_level
+from clusterd.netcheck.findings import judge_network, list_hosts
 from clusterd.text import format_milliseconds
 from tests.clusterd.fake_network import row
 
 
-def judged(*rows: Any, nodes: int | None = 3) -> list[Finding]:
-    return judge_network(rows, nodes, {}, [])
+def judged(*rows: Any, nodes: int | None = 3) -> list[dict[str, Any]]:
+    return describe_network(list(rows), judge_network(rows, nodes, {}, []))["findings"]
 
 
 def test_a_good_link_has_one_finding():
@@ -23,7 +24,12 @@ def test_a_good_link_has_one_finding():
         ("good", "Link 0 is good: latency 2.1 ms, no packet loss."),
         ("good", "Link 1 is good: latency 0.2 ms, no packet loss."),
     ]
-    assert worst_level(found) == "good" == worst_level([])
+
+
+@pytest.mark.parametrize("losses, fit", [((), "good"), ((0.0,), "good"), ((0.0, 0.02), "usable"), ((0.3, 0.02), "bad")])
+def test_the_worst_link_decides(losses: tuple[float, ...], fit: str):
+    rows = [row("n2", link, loss_there=loss) for link, loss in enumerate(losses)]
+    assert describe_network(rows, judge_network(rows, 3, {}, []))["fit"] == fit
 
 
 @pytest.mark.parametrize(
@@ -120,8 +126,8 @@ def test_links_on_one_network_are_not_redundant():
     two = [held("10.0.0.1", "eth0"), held("10.0.0.2", "eth1")]
     apart = [held("10.0.0.1", "eth0"), held("10.0.1.2", "eth1")]
     lab = [held("127.0.0.1", "lo", loopback=True)]
-    assert [each["message"] for each in judge_network([], 3, own, one)] == ["Links 0 and 1 are on one interface, eth0."]
-    assert [each["message"] for each in judge_network([], 3, own, two)] == [
+    assert [each["text"] for each in judge_network([], 3, own, one)] == ["Links 0 and 1 are on one interface, eth0."]
+    assert [each["text"] for each in judge_network([], 3, own, two)] == [
         "Links 0 and 1 are in one subnet, 10.0.0.0/24."
     ]
     assert judge_network([], 3, {0: "10.0.0.1", 1: "10.0.1.2"}, apart) == []

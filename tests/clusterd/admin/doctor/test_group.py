@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from clusterd.admin.doctor import group
+from tests.clusterd.admin.doctor.rows import shown
 from tests.clusterd.config.samples import three
 
 
@@ -13,4 +14,4 @@ def test_only_a_cluster_with_a_group_gets_the_finding():
     configs = three(), three() + "uidgid {\n gid: admins\n}\n"
     without, found = (group.rights(cast(Any, SimpleNamespace(active_text=config))) for config in configs)
     assert without is None
-    assert found is not None and "members of admins" in found.message and "sudo" in found.advice
+    assert found is not None and "members of admins" in shown(found)["message"] and "sudo" in shown(found)["advice"]

@@ -9,6 +9,7 @@ import pytest
 
 from clusterd.admin.doctor.network import check_ruleset
 from clusterd.firewall.packet_filter import Packet
+from tests.clusterd.admin.doctor.rows import shown, state_and_message
 
 DPORT, SPORT = ({"payload": {"protocol": "udp", "field": field}} for field in ("dport", "sport"))
 ACCEPT, DROP, REJECT = {"accept": None}, {"drop": None}, {"reject": {"type": "icmpx", "expr": "port-unreachable"}}
@@ -92,30 +93,30 @@ def ruleset(policy: str, *rules: Any, hook: str = "input", family: str = "inet")
 )
 def test_received_packets(policy: str, rules: list[Any], state: str | None):
     """Only rules that certainly accept the packets are in order."""
-    assert check_ruleset(ruleset(policy, *rules), IN).state == state
+    assert shown(check_ruleset(ruleset(policy, *rules), IN))["state"] == state
 
 
 def test_sent_packets():
     """Rules for sent packets may name the own port. Rules for received ones do not affect them."""
     rejecting = ruleset("accept", [when(SPORT, 5405), REJECT], hook="output")
-    assert check_ruleset(rejecting, [*IN, *OUT])[:2] == (
+    assert state_and_message(check_ruleset(rejecting, [*IN, *OUT])) == (
         "problem",
         "chain inet filter output drops UDP 5405 to 10.0.0.2",
     )
-    assert check_ruleset(ruleset("drop"), OUT).state == "ok"
+    assert shown(check_ruleset(ruleset("drop"), OUT))["state"] == "ok"
 
 
 def test_rules_of_the_other_ip_version():
-    assert check_ruleset(ruleset("drop", family="ip6"), IN).state == "ok"
-    assert check_ruleset(ruleset("drop", family="ip"), IN).state == "problem"
+    assert shown(check_ruleset(ruleset("drop", family="ip6"), IN))["state"] == "ok"
+    assert shown(check_ruleset(ruleset("drop", family="ip"), IN))["state"] == "problem"
 
 
 def test_rules_of_other_interfaces_and_bridges():
     """Packets may or may not cross a bridge, so its rules are never considered certain."""
     other = ruleset("drop", family="netdev").replace('"hook": "input"', '"hook": "ingress", "dev": "eth1"')
-    assert check_ruleset(other, IN).state == "ok"
-    assert check_ruleset(other.replace("eth1", "eth0"), IN).state == "problem"
-    assert check_ruleset(ruleset("drop", family="bridge"), IN).state is None
+    assert shown(check_ruleset(other, IN))["state"] == "ok"
+    assert shown(check_ruleset(other.replace("eth1", "eth0"), IN))["state"] == "problem"
+    assert shown(check_ruleset(ruleset("drop", family="bridge"), IN))["state"] is None
 
 
 UFW = """\
@@ -158,23 +159,25 @@ def test_rules_of_iptables_and_ufw(rule: str, state: str | None):
     """nft does not show the options of iptables' extensions, so `iptables-save` is read too."""
     listed = json.dumps({"nftables": [{"chain": {"family": "ip", "table": "filter", "name": "ufw-user-input"}}]})
     found = check_ruleset(listed, [*IN, *OUT], {"ip": UFW.replace("RULE", rule), "ip6": ""})
-    assert found.state == state
+    assert shown(found)["state"] == state
     if state == "warning":
-        assert found.advice.startswith("ufw prepend allow 540") and found.advice.endswith("/udp")
+        assert shown(found)["advice"].startswith("ufw prepend allow 540") and shown(found)["advice"].endswith("/udp")
 
 
 def test_suggested_rule():
     """The rule accepts the ports of this cluster, and precedes a final rule that drops everything."""
     found = check_ruleset(ruleset("drop", [when(DPORT, 22), ACCEPT]), IN)
-    assert found.message == "chain inet filter input drops UDP 5405, 5406 from 10.0.0.2"
-    assert found.advice == "nft insert rule inet filter input udp dport { 5405, 5406 } accept"
+    assert shown(found)["message"] == "chain inet filter input drops UDP 5405, 5406 from 10.0.0.2"
+    assert shown(found)["advice"] == "nft insert rule inet filter input udp dport { 5405, 5406 } accept"
 
 
 def test_suggested_command_for_firewalld():
     """A rule that was added with nft would be lost when firewalld reloads its rules."""
     found = check_ruleset(ruleset("drop").replace('"table": "filter"', '"table": "firewalld"'), IN)
-    assert found.advice == ("firewall-cmd --permanent --add-port=5405/udp --add-port=5406/udp && firewall-cmd --reload")
+    assert shown(found)["advice"] == (
+        "firewall-cmd --permanent --add-port=5405/udp --add-port=5406/udp && firewall-cmd --reload"
+    )
 
 
 def test_unreadable_ruleset():
-    assert check_ruleset('{"nftables": [{"rule": {"family": "ip"}}]}', IN).state is None
+    assert shown(check_ruleset('{"nftables": [{"rule": {"family": "ip"}}]}', IN))["state"] is None

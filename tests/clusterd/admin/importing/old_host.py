@@ -10,6 +10,7 @@ import pytest
 
 from clusterd.admin.importing import old_config, old_device, pmxcfs_database, programs
 from clusterd.admin.importing.findings import Findings
+from clusterd.admin.importing.findings import describe as describe_problem
 from clusterd.admin.processes import service
 from clusterd.state.node_paths import NodePaths
 
@@ -78,4 +79,4 @@ class OldHost:
 
 
 def describe(findings: Findings) -> str:
-    return "\n".join(map(str, findings.problems))
+    return "\n".join(map(describe_problem, findings.problems))

@@ -6,6 +6,7 @@ import pytest
 
 from clusterd.admin.importing import old_config
 from clusterd.admin.importing.findings import Findings
+from clusterd.admin.importing.findings import describe as describe_problem
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.config.version import equal_except_version
 from tests.clusterd.admin.importing.old_host import KEYS, OLD, REAL, describe
@@ -91,7 +92,7 @@ def test_a_conversion_is_listed_with_its_line(
 ) -> None:
     config = old_config.try_conversion(edit(changes), {}, findings := Findings())
     assert config is not None, describe(findings)
-    assert [one.line for one in findings.conversions if note in one.message][:1] == [line], findings.conversions
+    assert [one["line"] for one in findings.conversions if note in one["message"]][:1] == [line], findings.conversions
     assert {path: config.flat.get(path) for path in expected} == expected
     assert config.warnings == ()
 
@@ -100,7 +101,7 @@ def test_all_problems_have_their_lines_in_the_original_file() -> None:
     """The conversion has removed and added lines before them."""
     changes = {"    cluster_name: office\n": "", "knet": "tcp", "name: hp2": "name: hp1", "two_node": "device.model"}
     assert old_config.try_conversion(edit(changes), {}, findings := Findings()) is None
-    assert [problem.line for problem in findings.problems] == [5, 17, 23]
+    assert [problem["line"] for problem in findings.problems] == [5, 17, 23]
 
 
 def test_a_key_in_the_file_is_neither_shown_nor_shared() -> None:
@@ -111,7 +112,7 @@ def test_a_key_in_the_file_is_neither_shown_nor_shared() -> None:
 
 def test_a_shorter_timeout_is_announced() -> None:
     old_config.try_conversion(edit({"}\nquorum {": THIRD, **in_totem("token: 5000")}), {}, findings := Findings())
-    (warning,) = map(str, findings.warnings)
+    (warning,) = map(describe_problem, findings.warnings)
     assert "after 5000 ms; corosync waits 5650 ms" in warning and "set totem.token 5650" in warning
 
 

@@ -104,4 +104,4 @@ def test_a_row_that_cannot_be_stored_is_named(tmp_path: Path, change: str, probl
         database.execute(f"UPDATE tree SET {change} WHERE inode = 5")
     database.close()
     assert pmxcfs.read_entries(path, findings := Findings()) == ENTRIES[:2]
-    assert [problem in found.message for found in findings.problems] == [True]
+    assert [problem in found["text"] for found in findings.problems] == [True]

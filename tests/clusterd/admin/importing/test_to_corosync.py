@@ -19,4 +19,4 @@ def test_a_node_that_was_removed_still_has_the_key_of_corosync(nodes: dict[int, 
     steps: Any = SimpleNamespace(config=config, expected={*nodes})
     findings = Findings()
     ToCorosync._check_nodes(steps, ORIGINAL, findings)
-    assert [one.message.rpartition(": ")[2] for one in findings.warnings] == warnings
+    assert [one["text"].rpartition(": ")[2] for one in findings.warnings] == warnings
