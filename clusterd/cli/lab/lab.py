@@ -12,8 +12,7 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.output import command_name, write
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LAB_NODE, LOCAL_FILE, SECONDS, Value, number
-from clusterd.client import Client, ClientError
-from clusterd.control.codes import ARBITER
+from clusterd.client import ClientError
 from clusterd.lab import actions, layout, waiting
 from clusterd.lab.layout import Lab
 from clusterd.text import plural
@@ -96,7 +95,9 @@ def up(
         if lab.arbiter or not no_wait:
             waiting.wait_until_complete(lab, deadline, progress)
         if lab.arbiter:
-            _set_up_arbiter(lab, progress)
+            from clusterd.admin.lab_arbiter import set_up_arbiter
+
+            set_up_arbiter(lab, progress)
     except ClientError as error:
         _print_log(ui, error)
         raise
@@ -107,22 +108,6 @@ def up(
     if not ui.json:
         ctl = command_name() + ("" if lab.name == layout.DEFAULT else f" --lab {lab.name}")
         ui.print(f"Use it:  {ctl} --node 1 status\nOpen it: {ctl} --node 1 web\nStop it: {ctl} lab down")
-
-
-def _set_up_arbiter(lab: Lab, progress: waiting.Progress) -> None:
-    """Let the lab's arbiter vote for its cluster, unless it already does."""
-    from clusterd.admin import quorum_device
-    from clusterd.admin.active_config import load_active_config
-    from clusterd.host.local_arbiter import ask
-
-    with Client(lab.socket(1), name="lab") as client:
-        if client.qdevice()["qdevice"] is not None:
-            return
-        progress("waiting for the arbiter to vote")
-        config, arbiter = load_active_config(client, 1), quorum_device.Arbiter(lab.arbiter_address)
-        token = ask(lab.socket(ARBITER), "invite", ttl=60.0)["token"]
-        credentials = quorum_device.enroll(client, arbiter, config, token)
-        quorum_device.set_up(client, arbiter, credentials, progress, progress)
 
 
 @command

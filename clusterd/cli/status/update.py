@@ -2,32 +2,15 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from clusterd import __version__
-from clusterd.admin.active_config import load_active_config
-from clusterd.admin.restart import missing_nodes
+from clusterd.admin.update_report import UpdateReport, check_update
 from clusterd.cli.declare import command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
-from clusterd.client import Client, NotFound
-from clusterd.health import running_version
-from clusterd.health.running_version import RunningVersion
-from clusterd.health.verdict import cluster_state
-from clusterd.text import join_names
-from quorum.what_if import QuorumForecast
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
-
-    from clusterd.control.responses.status import Node, Status
-    from quorum.options import QuorumOptions
-
-FEATURES = {2: "locks, transactions, appends and mounts"}
-"""Store level (cfs/limits.py) -> what needs it."""
-RESTART = "clusterctl node restart"
 
 
 @command
@@ -39,169 +22,16 @@ def status(ui: Terminal) -> int:
     Exits 0.
     """
     with ui.client() as client:
-        answer = client.status()
-        options = load_active_config(client, answer["node"]["id"]).quorum
-        report = UpdateReport(answer, options, _running_versions(client, answer), __version__)
-    ui.print_answer(report.answer(), report.text)
+        report = check_update(client)
+    ui.print_answer(report.answer(), lambda: text(report))
     return 0
 
 
-def _running_versions(client: Client, status: Status) -> dict[int, RunningVersion]:
-    """Return the program of each node, as far as it is known."""
-    found = {}
-    for node in status["nodes"]:
-        running = None
-        try:
-            running = RunningVersion.decode(client.value(running_version.KEY, node["name"])["data"])
-        except NotFound:
-            if node["local"]:
-                running = RunningVersion(status["node"]["version"], status["time"] - status["node"]["uptime_s"])
-        if running is not None:
-            found[node["id"]] = running
-    return found
+def text(report: UpdateReport) -> RenderableType:
+    from rich.console import Group
+    from rich.text import Text
 
+    from clusterd.cli import render
 
-class UpdateReport:
-    """Reports the progress of an update, as JSON data and as text.
-
-    status:    one node's answer to `status`.
-    options:   the quorum options of the active configuration.
-    running:   the last known program of each node.
-    installed: the version installed on this host, which its daemon may not run yet.
-    """
-
-    def __init__(
-        self, status: Status, options: QuorumOptions, running: Mapping[int, RunningVersion], installed: str
-    ) -> None:
-        self._status = status
-        self._installed = installed
-        self._running = running
-        self._names = {node["id"]: node["name"] for node in status["nodes"]}
-        self._behind = {node["id"] for node in status["nodes"] if node["online"]} - {*status["store"]["durable_on"]}
-        self._forecast: QuorumForecast | None = None
-        if status["quorum"]["quorate"]:
-            self._forecast = QuorumForecast(options, cluster_state(status, options), self._names.__getitem__)
-
-    # -- as data ---------------------------------------------------------------------------------------------
-
-    def answer(self) -> dict[str, Any]:
-        """Return the answer for `--json`."""
-        newest = max((self._installed, *(one.version for one in self._running.values())), key=_order)
-        nodes = [self._node(node) for node in self._status["nodes"]]
-        outdated = [node for node in nodes if node["version"] not in (newest, None)]
-        return {
-            "time": self._status["time"],
-            "nodes": nodes,
-            "installed": self._installed,
-            "newest": newest,
-            "outdated": [node["id"] for node in outdated],
-            "level": self._level(nodes),
-            "next": self._next(outdated, newest),
-        }
-
-    def _node(self, node: Node) -> dict[str, Any]:
-        running = self._running.get(node["id"])
-        return {
-            **{key: node[key] for key in ("id", "name", "online", "local")},
-            "version": running.version if running else None,
-            "build": running.build if running else None,
-            "since": running.since if running else None,
-            "level": node.get("level") or (running.level if running else None),
-            "quorate_without": self._quorate_without(node["id"]) if node["online"] else None,
-        }
-
-    def _quorate_without(self, node: int) -> bool | None:
-        """Return True if the other nodes go on writing. None: there is no quorum now.
-
-        While the daemon or the arbiter is too old to tell, the votes of the nodes that are up to date decide.
-        """
-        if self._forecast is None:
-            return None
-        if "may_fail" in self._status and self._status["tolerance"]["obstacle"] != "arbiter_unknown":
-            return node in self._status["may_fail"]["nodes"]
-        lost = {node, *self._behind} & {*self._forecast.members}
-        return len(lost) < len(self._forecast.members) and self._forecast.after_loss(sorted(lost)).quorate
-
-    def _level(self, nodes: list[dict[str, Any]]) -> dict[str, Any]:
-        """Return the store level in use, the highest one that any node supports, and the nodes that prevent it."""
-        active = self._status["store"].get("level")
-        newest = max((node["level"] for node in nodes if node["level"]), default=active)
-        blocked = [node["id"] for node in nodes if not node["online"] or (node["level"] or 0) < (newest or 0)]
-        return {"active": active, "newest": newest, "blocked_by": blocked if active != newest else []}
-
-    def _next(self, outdated: list[dict[str, Any]], newest: str) -> dict[str, Any] | None:
-        """Return the next node to update, and what has to happen before; None if no node has to be updated."""
-        if not outdated:
-            return None
-
-        def order(one: dict[str, Any]) -> tuple[bool, bool, bool, int]:
-            """Prefer online nodes, those that the others can spare, and this one if it only has to restart."""
-            return not one["online"], not one["quorate_without"], not self._is_installed(one, newest), one["id"]
-
-        node = min(outdated, key=order)
-        return {
-            "id": node["id"],
-            "name": node["name"],
-            "install": None if self._is_installed(node, newest) else newest,
-            "command": RESTART,
-            "quorate_without": node["quorate_without"],
-            "wait_for": [] if node["quorate_without"] or not node["online"] else missing_nodes(self._status),
-        }
-
-    def _is_installed(self, node: dict[str, Any], newest: str) -> bool:
-        return node["local"] and self._installed == newest
-
-    # -- as text ---------------------------------------------------------------------------------------------
-
-    def text(self) -> RenderableType:
-        from rich.console import Group
-        from rich.text import Text
-
-        from clusterd.cli import render
-
-        answer = self.answer()
-        lines = [*self._version_lines(answer), *self._level_lines(answer["level"]), *self._next_lines(answer)]
-        return Group(render.versions(answer["nodes"]), Text(""), *(Text(printable(line)) for line in lines))
-
-    def _version_lines(self, answer: dict[str, Any]) -> list[str]:
-        unknown = [node["id"] for node in answer["nodes"] if node["version"] is None]
-        lines = []
-        if answer["outdated"]:
-            lines.append(f"Not updated to {answer['newest']} yet: {self._join(answer['outdated'])}.")
-        elif not unknown:
-            lines.append(f"All nodes run clusterd {answer['newest']}.")
-        if unknown:
-            lines.append(f"Unknown version, not online since this node started: {self._join(unknown)}.")
-        return lines
-
-    def _level_lines(self, level: dict[str, Any]) -> list[str]:
-        """Return one line if a higher store level than the active one is possible."""
-        active, newest = level["active"], level["newest"]
-        if active is None or active == newest:
-            return []
-        new = [text for number, text in FEATURES.items() if active < number <= newest] or ["new features"]
-        text = f"Not used yet: {', '.join(new)} (level {newest} of the files)."
-        if level["blocked_by"]:
-            return [f"{text} This needs {self._join(level['blocked_by'])} to be online and updated."]
-        return [f"{text} This becomes active when it is first needed."]
-
-    def _next_lines(self, answer: dict[str, Any]) -> list[str]:
-        following = answer["next"]
-        if following is None:
-            return []
-        name, wait = following["name"], following["wait_for"]
-        if wait:
-            return [f"Next: wait. Without {name} the cluster would lose quorum, because {join_names(wait)}."]
-        install = f"install clusterd {following['install']}, then " if following["install"] else ""
-        lines = [f"Next: on {name}, {install}run: {following['command']}"]
-        if following["quorate_without"] is False:
-            lines.append(f"The cluster has no node to spare: it has no quorum while {name} restarts.")
-        return lines
-
-    def _join(self, nodes: list[int]) -> str:
-        return join_names([self._names[node] for node in nodes])
-
-
-def _order(version: str) -> tuple[list[int], str]:
-    """Return a key that sorts version numbers. Another node may report any text."""
-    return [int(number) for number in re.findall(r"\d{1,9}", version)], version
+    lines = [Text(printable(line)) for line in report.summary()]
+    return Group(render.versions(report.answer()["nodes"]), Text(""), *lines)

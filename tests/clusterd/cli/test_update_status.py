@@ -1,4 +1,4 @@
-"""Tests of `clusterctl update status` (clusterd/cli/status/update.py)."""
+"""Tests of `clusterctl update status` (clusterd/admin/update_report.py)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import json
 
 import pytest
 
+from clusterd.admin.update_report import UpdateReport
 from clusterd.cli.render import to_text
-from clusterd.cli.status.update import UpdateReport
+from clusterd.cli.status import update
 from clusterd.health.running_version import RunningVersion
 from quorum.options import QuorumOptions
 from tests.clusterd.cli.conftest import Ctl
@@ -47,7 +48,7 @@ def _unwrapped(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def lines(found: UpdateReport) -> list[str]:
     """Return the lines below the table."""
-    return to_text(found.text()).splitlines()[5:]
+    return to_text(update.text(found)).splitlines()[5:]
 
 
 def test_an_updated_cluster_has_no_next_step() -> None:

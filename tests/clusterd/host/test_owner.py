@@ -15,6 +15,7 @@ from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.cli.terminal import Terminal
 from clusterd.host import owner
 from clusterd.state.config_files import DaemonOptions, load_for_this_host
+from tests.clusterd.admin.doctor.rows import shown
 from tests.clusterd.fake import CONFIG
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("root")]
@@ -90,4 +91,4 @@ def test_doctor_opens_no_file_of_root_for_the_daemon(place: Path, config: str, k
     options = DaemonOptions(place.parent / config, place, "n1", place.parent / key)
     facts.__dict__.update(status={}, pid=1, options=options)
     facts.__dict__["config"] = load_for_this_host(CONFIG.encode(), "", "n1")
-    assert "Permission denied" in configuration.keys(facts).message
+    assert "Permission denied" in shown(configuration.keys(facts))["message"]
