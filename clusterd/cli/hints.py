@@ -6,7 +6,6 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-from clusterd.cli.output import printable
 from clusterd.cli.root import ROOT
 from clusterd.cli.terminal import is_missing
 from clusterd.client import ClientError, NoDaemon, NoQuorum
@@ -14,6 +13,7 @@ from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import USUAL_HINTS
 from clusterd.health.quorum_hint import regain_quorum
 from clusterd.lab import layout
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.cli.terminal import Terminal

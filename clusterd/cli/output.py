@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable
 
-from clusterd.text import printable as printable
+from clusterd.text import printable
 
 _lost: list[str] = []  # why output was lost, until `final_status` reports it
 

@@ -13,8 +13,16 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.cli.output import printable
-from clusterd.text import describe_presence, format_age, format_ids, format_moment, format_since, format_size, plural
+from clusterd.text import (
+    describe_presence,
+    format_age,
+    format_ids,
+    format_moment,
+    format_since,
+    format_size,
+    plural,
+    printable,
+)
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, SetAside

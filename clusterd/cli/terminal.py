@@ -10,11 +10,12 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.output import printable, styled, write
+from clusterd.cli.output import styled, write
 from clusterd.client import ClientError, NoDaemon, UsageError
 from clusterd.config.defaults import STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.presence import is_missing as is_missing
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from clusterd.cli.declare import command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.client import Conflict, UsageError
+from clusterd.text import printable
 from guests.admin.session import Session
 from guests.cli.runner import guest_id, with_session
 from guests.cluster import tree

@@ -9,11 +9,10 @@ from contextlib import suppress
 
 from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.admin.doctor.result import Result, problem, warning
-from clusterd.cli.output import printable
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.host import proxmox
 from clusterd.paths import STORAGES
-from clusterd.text import join_first, label_list
+from clusterd.text import join_first, label_list, printable
 from guests.admin.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine

@@ -9,12 +9,13 @@ from functools import partial
 from typing import Any, NoReturn
 
 from clusterd.cli.main import call
-from clusterd.cli.output import printable, write
+from clusterd.cli.output import write
 from clusterd.cli.process import run_and_exit
 from clusterd.cli.pvecm import usage
 from clusterd.cli.pvecm.__main__ import main
 from clusterd.cli.pvecm.syntax import Command, Failure, Parameter, integer
 from clusterd.cli.terminal import Terminal
+from clusterd.text import printable
 from guests.admin.session import Session
 from guests.cli.runner import with_session
 from guests.cluster import tree

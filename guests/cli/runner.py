@@ -14,11 +14,12 @@ from typing import Any
 
 from clusterd.auth.audit import find_origin
 from clusterd.cli.declare import argument
-from clusterd.cli.output import command_name, printable, write
+from clusterd.cli.output import command_name, write
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, number
 from clusterd.client import AsyncClient
+from clusterd.text import printable
 from guests.admin.session import Result, Session
 
 guest_id = argument("vmid", "the guest's number", number(1, (1 << 32) - 1), metavar="ID")

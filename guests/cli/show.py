@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 from clusterd.cli.declare import command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import number
 from clusterd.client import NotFound
-from clusterd.text import format_age, format_size
+from clusterd.text import format_age, format_size, printable
 from guests.admin.session import Session
 from guests.cli.runner import guest_id, with_session
 from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, read_overview

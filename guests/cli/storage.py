@@ -6,11 +6,11 @@ from typing import Any
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE
 from clusterd.client import UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.text import printable
 from guests.admin import storage
 
 _place = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE)

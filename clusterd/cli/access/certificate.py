@@ -10,10 +10,10 @@ import click
 from clusterd.cli import options
 from clusterd.cli.cluster.join import wrap_fingerprint
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, MEMBER
 from clusterd.client import UsageError
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.admin.own_certificate import Description, NodeCertificates

@@ -11,9 +11,9 @@ from clusterd.auth.credentials import Role
 from clusterd.cli import options
 from clusterd.cli.access.users import NAME, print_change, role_option
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
+from clusterd.text import printable
 
 _token = argument("name", "name of the token, such as that of the program", NAME)
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 import click
 
 from clusterd.cli.declare import command
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal, is_missing
 from clusterd.client import NoDaemon
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import proxmox
+from clusterd.text import printable
 from transport.link.events import format_address
 
 if TYPE_CHECKING:

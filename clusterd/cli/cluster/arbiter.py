@@ -9,11 +9,11 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import printable
 from clusterd.cli.steps import confirm, prompt_secret, read_secret
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, Value, number, one_of
 from clusterd.client import UsageError
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -9,12 +9,12 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.steps import prompt_new_secret, read_secret
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, number
 from clusterd.client import UsageError
-from clusterd.text import plural
+from clusterd.text import plural, printable
 
 _UNSIGNED = "not signed, because the certificate authority is missing or must be replaced; run `clusterctl updatecerts`"
 

@@ -6,9 +6,10 @@ import click
 
 from clusterd.cli import options, steps
 from clusterd.cli.declare import command
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.client import ClientError
+from clusterd.text import printable
 
 _NEXT_STEPS = """
   clusterctl status           show the state of the cluster

@@ -12,11 +12,11 @@ import click
 
 from clusterd.cli.declare import command
 from clusterd.cli.hints import adapt_commands
-from clusterd.cli.output import printable
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import REVISION
 from clusterd.client import Failed, NoDaemon, UsageError
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.admin.stopped_node import StoppedNode

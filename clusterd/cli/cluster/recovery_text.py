@@ -8,8 +8,7 @@ from collections.abc import Iterable, Iterator, Sized
 from typing import TYPE_CHECKING
 
 from clusterd.admin.recovery import find_obstacle
-from clusterd.cli.output import printable
-from clusterd.text import join_names, plural
+from clusterd.text import join_names, plural, printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery

@@ -12,12 +12,12 @@ from clusterd.admin import names
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import read_content
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.steps import confirm, is_interactive, prompt_secret, read_secret
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, TREE_PATH, Value
 from clusterd.client import Denied, NoDaemon, UsageError
-from clusterd.text import join_first
+from clusterd.text import join_first, printable
 
 if TYPE_CHECKING:
     from clusterd.admin.backup.archive import Backup

@@ -11,9 +11,10 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from clusterd.admin.summaries import describe_effect
-from clusterd.cli.output import printable, styled, write
+from clusterd.cli.output import styled, write
 from clusterd.cli.terminal import Terminal
 from clusterd.client import ClientError
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.cluster import Reloaded

@@ -13,10 +13,11 @@ from clusterd.admin.summaries import describe_reload, describe_undo
 from clusterd.cli import options
 from clusterd.cli.config.progress import ChangeProgress, confirmed_change, run_change
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import printable, write_stderr
+from clusterd.cli.output import write_stderr
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from clusterd.client import ConfigRefused, UsageError
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     pass

@@ -9,11 +9,11 @@ import click
 
 from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import print_data
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, Value, completion_client
 from clusterd.client import UsageError
-from clusterd.text import plural
+from clusterd.text import plural, printable
 
 _HELP = "clusterctl fs discarded --help"
 

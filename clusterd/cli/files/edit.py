@@ -13,11 +13,12 @@ from clusterd.cli import options
 from clusterd.cli.declare import command
 from clusterd.cli.files.editor import PrivateCopy, interrupt_on_signals
 from clusterd.cli.files.files import path_argument, written_line
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.steps import is_interactive
 from clusterd.cli.terminal import Terminal
 from clusterd.client import Conflict, NoQuorum, NotFound
 from clusterd.control.codes import USUAL_HINTS
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.client import Client

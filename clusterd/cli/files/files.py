@@ -15,11 +15,11 @@ import click
 from clusterd.admin.files import changes, search
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, REVISION, TREE_PATH
 from clusterd.client import Failed, UsageError
-from clusterd.text import label_list, plural
+from clusterd.text import label_list, plural, printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, Written

@@ -15,10 +15,11 @@ import click
 
 from clusterd.admin.files.search import Match, find_matches
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import OutputLost, printable, styled
+from clusterd.cli.output import OutputLost, styled
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import TREE_PATH
 from clusterd.client import Failed, UsageError
+from clusterd.text import printable
 
 
 class SearchFailed(Failed):

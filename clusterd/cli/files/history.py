@@ -8,10 +8,10 @@ import click
 
 from clusterd.cli.declare import command
 from clusterd.cli.files.files import optional_path, path_argument
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import REVISION, number
 from clusterd.client import UsageError
+from clusterd.text import printable
 
 
 @command

@@ -10,9 +10,8 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.cli.output import printable
 from clusterd.control.responses.network import ProbeRow
-from clusterd.text import format_milliseconds, format_percent
+from clusterd.text import format_milliseconds, format_percent, printable
 
 _COLORS = {"good": "green", "usable": "yellow", "bad": "bold red"}
 _SUMMARY = {

@@ -7,12 +7,13 @@ from typing import Any
 
 from clusterd.admin import names
 from clusterd.admin.summaries import describe_certificates, describe_jobs, describe_review
-from clusterd.cli.output import printable, write, write_stderr
+from clusterd.cli.output import write, write_stderr
 from clusterd.cli.pvecm.clusterctl import run_like_clusterctl
 from clusterd.cli.pvecm.status import connect
 from clusterd.cli.pvecm.syntax import Failure
 from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import UsageError
+from clusterd.text import printable
 
 
 def create(clustername: str, nodeid: int | None, votes: int | None, **links: names.LinkAddress | None) -> int:

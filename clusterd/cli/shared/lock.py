@@ -28,13 +28,14 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.shared import process_tree
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import SECONDS, one_of
 from clusterd.client import UsageError
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.host import kernel
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.client.lease import Lease

@@ -13,11 +13,12 @@ import click
 
 from clusterd.auth import audit
 from clusterd.cli.declare import command
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, Value, number
 from clusterd.client import Missed, UsageError
 from clusterd.control.log_kinds import KINDS, is_daemon_tag
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import LogEntry

@@ -8,9 +8,8 @@ import click
 
 from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import print_data, read_content
-from clusterd.cli.output import printable
 from clusterd.cli.terminal import Terminal
-from clusterd.text import plural
+from clusterd.text import plural, printable
 
 
 @command

@@ -43,7 +43,7 @@ def _render(answer: Programs, problems: list[Problem]) -> RenderableType:
     from rich.text import Text
 
     from clusterd.cli import render
-    from clusterd.cli.output import printable
+    from clusterd.text import printable
 
     undated: list[Problem] = [{**one, "since": 0.0} for one in problems]  # most times are those of this command
     parts: list[RenderableType] = [render.problems(undated), Text("")] if problems else []

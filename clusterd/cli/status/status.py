@@ -10,13 +10,14 @@ import click
 
 from clusterd.admin.full_status import full_status
 from clusterd.cli.declare import command
-from clusterd.cli.output import print_error, printable
+from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import SECONDS
 from clusterd.client import Client, Missed, NoDaemon, Timeout
 from clusterd.client.protocol import DEFAULT_TIMEOUT
 from clusterd.control.codes import EXIT_STATUS, KEPT_EVENTS
 from clusterd.host.waiting import Deadline
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Event, Quorum

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.cli.output import printable
 from clusterd.client import Client
+from clusterd.text import printable
 from tests.clusterd.conftest import ServedNode
 
 ROOT = Path(__file__).parents[3]
