@@ -110,7 +110,7 @@ class StoppedNode:
         if self._lab is None:
             service.start(self._paths)
         else:
-            deadline = time.monotonic() + service.START_PATIENCE
+            deadline = time.monotonic() + service.START_TIMEOUT
             actions.start(self._lab, [self._id], deadline, waiting.Progress(lambda _: None))
 
 

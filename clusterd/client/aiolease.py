@@ -12,7 +12,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from clusterd.client.errors import Failed, NoDaemon
-from clusterd.client.lease import DAEMON_GONE, Grant, patience
+from clusterd.client.lease import DAEMON_GONE, Grant, wait_timeout
 
 if TYPE_CHECKING:
     from clusterd.client.aio import AsyncClient
@@ -35,12 +35,12 @@ class AsyncLease(Grant):
         following = self._following = asyncio.create_task(self._follow())
         held = asyncio.create_task(self._held.wait())
         try:
-            await asyncio.wait((following, held), timeout=patience(self._wait), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((following, held), timeout=wait_timeout(self._wait), return_when=asyncio.FIRST_COMPLETED)
             if self.token:
                 return self
             if following.done():
                 raise Failed(f"lease {self.name}: {following.result()}")
-            raise self.timed_out(patience(self._wait) or 0)
+            raise self.timed_out(wait_timeout(self._wait) or 0)
         except BaseException:
             await self.release()
             raise

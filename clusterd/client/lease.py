@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 DAEMON_GONE = "this node's daemon has exited"
 
 
-def patience(wait: float | None) -> float | None:
+def wait_timeout(wait: float | None) -> float | None:
     """Return the seconds to wait for a lease, or None. Even a request that does not queue must wait for its write."""
     return protocol.WRITE_TIMEOUT + protocol.GRACE if wait == 0 else wait
 
@@ -96,7 +96,7 @@ class Lease(Grant):
         connection = self._connection = Connection.open(
             client.path, client.name, client.timeout, client.credential, client.origin
         )
-        seconds, start, confirmed = patience(self._wait), time.monotonic(), False
+        seconds, start, confirmed = wait_timeout(self._wait), time.monotonic(), False
         deadline = None if seconds is None else start + seconds
         first = start + min(client.timeout, seconds or client.timeout)
         try:

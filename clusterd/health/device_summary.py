@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.device import QuorumDevice, WitnessInfo
     from clusterd.control.responses.status import Node, Problem, Status
 
-PATIENCE = 3.0
+REPORT_DELAY = 3.0
 """Seconds without a connection after which it is reported."""
 CHECK = "arbiter"
 """The name of the problems, and of the check of `clusterctl doctor`."""
@@ -132,7 +132,7 @@ def connection_problem(
     device: QuorumDevice | None, me: int, name_of: Callable[[int], str], now: float
 ) -> Problem | None:
     """Return the problem if this node has no connection to its arbiter. now: Unix time."""
-    if device is None or device["state"] in ("connected", "off") or now - device["since"] < PATIENCE:
+    if device is None or device["state"] in ("connected", "off") or now - device["since"] < REPORT_DELAY:
         return None
     cause = f"no connection to the arbiter {device['host']}: {device['reason'] or 'no answer'}"[:_MAX_CAUSE]
     text = f"{name_of(me)} has {cause}"

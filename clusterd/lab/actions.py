@@ -233,16 +233,16 @@ def stop(lab: Lab, nodes: list[int]) -> list[Record]:
     return _signal_and_wait(lab, nodes, signal.SIGTERM, _STOP_WAIT)
 
 
-def _signal_and_wait(lab: Lab, nodes: list[int], number: signal.Signals, patience: float) -> list[Record]:
+def _signal_and_wait(lab: Lab, nodes: list[int], number: signal.Signals, timeout: float) -> list[Record]:
     with layout.locked(lab.name):
         records, handles = _send_signal(lab, nodes, number)
-        deadline = time.monotonic() + patience
+        deadline = time.monotonic() + timeout
         slow = [ident for ident, one in handles.items() if not one.wait_end(max(0.0, deadline - time.monotonic()))]
         for one in handles.values():
             one.close()
     if slow:
         raise Failed(
-            f"{describe(slow[0])} is still running {patience:g} s after {number.name}",
+            f"{describe(slow[0])} is still running {timeout:g} s after {number.name}",
             lab.command(f"kill {_word(slow[0])}"),
             slow[0],
         )

@@ -139,14 +139,14 @@ def _unreachable(lab: Lab, ident: int, others: set[int]) -> bool:
         return False
 
 
-def read_statuses(lab: Lab, patience: float) -> dict[int, Status]:
-    """Return the status of each running daemon that answers within `patience` seconds."""
+def read_statuses(lab: Lab, timeout: float) -> dict[int, Status]:
+    """Return the status of each running daemon that answers within `timeout` seconds."""
     found: dict[int, Status] = {}
     for ident in lab.ids:
         if process.read_state(lab.node_dir(ident)).state != "running":
             continue
         try:
-            with Client(lab.socket(ident), timeout=patience, name="lab") as client:
+            with Client(lab.socket(ident), timeout=timeout, name="lab") as client:
                 found[ident] = client.status()
         except ClientError:
             continue

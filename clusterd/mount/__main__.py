@@ -39,12 +39,12 @@ from transport.io.repeat import Repeater
 DEFAULT_MOUNT = Path("/etc/pve")
 REPORT_DELAY = 5.0
 """Seconds to wait for the tree before the log mentions it."""
-START_PATIENCE = 50.0
+START_TIMEOUT = 50.0
 """Seconds after which systemd may start other services although the tree is missing.
 
 A node that boots alone may have to wait for the others. After 60 seconds, systemd would restart this process.
 """
-SAVE_PATIENCE = 3.0
+SAVE_TIMEOUT = 3.0
 """Seconds to wait for the store to save the drafts before exiting."""
 MODES_PER_TURN = 200
 """The maximum number of changed file modes to report to the kernel before serving other requests."""
@@ -100,7 +100,7 @@ class Mount:
         self._system.save_drafts(tried.set)
         self._pump()
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(tried.wait(), SAVE_PATIENCE)
+            await asyncio.wait_for(tried.wait(), SAVE_TIMEOUT)
         for path in self._system.draft_paths():
             self._log.warning(f"{path}: temporary file may be lost: the cluster did not save it before the unmount")
 
@@ -120,7 +120,7 @@ class Mount:
         if not done:
             self._log.info("daemon: waiting for the file tree before mounting")
             self._notify.status("waiting for clusterd")
-            done, _ = await wait(timeout=START_PATIENCE - REPORT_DELAY)
+            done, _ = await wait(timeout=START_TIMEOUT - REPORT_DELAY)
         if not done:
             self._notify.ready("waiting for clusterd")
             await wait()

@@ -72,13 +72,13 @@ class FileSwap:
         assert journal is not None
         self._write({**journal, "asked": True})
 
-    def lock(self, patience: float = 0.0) -> bool:
+    def lock(self, timeout: float = 0.0) -> bool:
         """Lock the swap for this process, until it exits or calls `unlock`.
 
         While it is locked, no other process can complete or roll back the join. Return False if another process still
-        holds the lock after `patience` seconds.
+        holds the lock after `timeout` seconds.
         """
-        return wait_until(self._lock_now, patience, 0.05)
+        return wait_until(self._lock_now, timeout, 0.05)
 
     def _lock_now(self) -> bool:
         with self._place.owner_rights():

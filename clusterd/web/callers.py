@@ -66,9 +66,9 @@ class Callers:
             self._on_admitted(address)
             yield client
 
-    async def wait_until_revoked(self, request: HTTPConnection, permission: str, patience: float | None = None) -> bool:
+    async def wait_until_revoked(self, request: HTTPConnection, permission: str, timeout: float | None = None) -> bool:
         """Return when the request's user no longer has a permission. See `revocation.wait_until_revoked`."""
-        return await wait_until_revoked(self._path, credential_of(request), permission, patience)
+        return await wait_until_revoked(self._path, credential_of(request), permission, timeout)
 
 
 def start_session(response: Response, ticket: str) -> None:

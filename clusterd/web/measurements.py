@@ -13,7 +13,7 @@ from clusterd.netcheck.tcp_latency import HostLatency, measure_host
 
 REPEAT_AFTER = 15.0
 """Seconds after which a result is measured again if a page still shows it."""
-PATIENCE = 0.3
+RESULT_TIMEOUT = 0.3
 """Maximum number of seconds that a page waits for results. Networks of one site are measured by then."""
 MAX_KEPT = 64
 _MAX_PARALLEL = 16  # hosts
@@ -72,7 +72,7 @@ class Measurements:
                 self._running[targets] = asyncio.create_task(self._measure(targets))
         unknown = self._running.keys() - self._results.keys()
         if first := [self._running[targets] for targets in networks if targets in unknown]:
-            await asyncio.wait(first, timeout=PATIENCE)
+            await asyncio.wait(first, timeout=RESULT_TIMEOUT)
         return {targets: self._results[targets][1] for targets in networks if targets in self._results}
 
     async def _measure(self, targets: Targets) -> None:

@@ -11,17 +11,17 @@ from clusterd.auth.sessions import LIFETIME, Ticket
 from clusterd.client import AsyncClient, ClientError, Denied
 
 
-async def wait_until_revoked(path: str, credential: str, permission: str, patience: float | None = None) -> bool:
+async def wait_until_revoked(path: str, credential: str, permission: str, timeout: float | None = None) -> bool:
     """Return True when the daemon refuses a credential, or its user has lost a permission.
 
     An open stream counts as a use of the session, so the ticket is renewed.
 
     path:       the daemon's socket.
     permission: "read" or "write".
-    patience:   return False after this many seconds without an answer; long enough for a restart. None waits forever.
+    timeout:    return False after this many seconds without an answer; long enough for a restart. None waits forever.
     """
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(patience) as limit:
+        async with asyncio.timeout(timeout) as limit:
             while True:
                 await asyncio.sleep(CHECK_INTERVAL)
                 try:
@@ -32,8 +32,8 @@ async def wait_until_revoked(path: str, credential: str, permission: str, patien
                     return True
                 except ClientError:
                     continue
-                if patience is not None:
-                    limit.reschedule(asyncio.get_running_loop().time() + patience)
+                if timeout is not None:
+                    limit.reschedule(asyncio.get_running_loop().time() + timeout)
                 credential = await _renew(path, credential)
     return False
 

@@ -32,7 +32,7 @@ CLUSTERD: Stack = "clusterd"
 COROSYNC: Stack = "corosync"
 _POLL = 0.05
 """Seconds between two looks at the state that this node is waiting for."""
-_PATIENCE = 3.0
+_REPORT_DELAY = 3.0
 """Seconds to wait at one stage before the user is told why."""
 _DEADLINE = 900.0
 """Seconds to wait at one stage. Pacemaker and the resource managers may take minutes to stop."""
@@ -183,7 +183,7 @@ def agree_on_key(
             names = [name(node) for node in missing]
             if time.monotonic() - since > _DEADLINE:
                 raise Timeout(f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {', '.join(names)}", _TOGETHER)
-            if missing != known and time.monotonic() - since > _PATIENCE:
+            if missing != known and time.monotonic() - since > _REPORT_DELAY:
                 announce(names)
                 known = missing
             time.sleep(_POLL)
@@ -218,7 +218,7 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
             if lockstep.stage != stage:
                 stage, since, known = lockstep.stage, time.monotonic(), None
             running = {node for node, report in lockstep.reports.items() if not report.facts.get("dry_run")}
-            running -= reports.find_silent(_PATIENCE)
+            running -= reports.find_silent(_REPORT_DELAY)
             absent = tuple(name(node) for node in missing if node != lockstep.me and node not in running)
             waiting = Waiting(
                 tuple(map(name, missing)),
@@ -228,7 +228,7 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
                 absent if absent and changeover.begun else (),
                 missing == [lockstep.me],
             )
-            if waiting != known and time.monotonic() - since > _PATIENCE:
+            if waiting != known and time.monotonic() - since > _REPORT_DELAY:
                 announce(waiting)
                 known = waiting
             if time.monotonic() - since > _DEADLINE:

@@ -23,7 +23,7 @@ from clusterd.host.process_stat import start_time
 from clusterd.host.program import module_environment
 from clusterd.state.node_paths import NodePaths
 
-STOP_PATIENCE = 15.0
+STOP_TIMEOUT = 15.0
 """Seconds within which a process must exit after SIGTERM."""
 _CAPABILITIES = "+sys_nice,+ipc_lock,+net_admin"
 _KEPT = ("PATH", "PYTHON", "LD_LIBRARY_PATH", "LANG", "LC_", "TZ", "TMPDIR", "CLUSTERD_")
@@ -98,8 +98,8 @@ def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
         kernel.send_signal(handle, signal.SIGTERM)
         poll = select.poll()
         poll.register(handle, select.POLLIN)
-        if not poll.poll(STOP_PATIENCE * 1000):
-            raise Failed(f"{name} (pid {pid}) did not exit within {STOP_PATIENCE:.0f} s", f"run kill -9 {pid}")
+        if not poll.poll(STOP_TIMEOUT * 1000):
+            raise Failed(f"{name} (pid {pid}) did not exit within {STOP_TIMEOUT:.0f} s", f"run kill -9 {pid}")
     except (ProcessLookupError, FileNotFoundError):  # it has already exited
         return
     finally:

@@ -27,9 +27,9 @@ ReportStep = Callable[[str], None]
 
 UNITS = ("clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall")
 MOUNT = Path("/etc/pve")
-START_PATIENCE = 30.0
+START_TIMEOUT = 30.0
 """Seconds within which a started daemon must reply on its socket."""
-COMPANIONS_PATIENCE = 10.0
+COMPANIONS_TIMEOUT = 10.0
 """Seconds to wait for the files in MOUNT and for the web service."""
 
 
@@ -94,7 +94,7 @@ def restart(place: NodePaths) -> Started:
 
 
 def _run_companion_jobs(*command: str) -> None:
-    """Run systemctl for the services other than the daemon. Wait at most COMPANIONS_PATIENCE longer for the mount.
+    """Run systemctl for the services other than the daemon. Wait at most COMPANIONS_TIMEOUT longer for the mount.
 
     The mount is not ready before the tree is readable, and that may need the operator's next command.
     """
@@ -103,7 +103,7 @@ def _run_companion_jobs(*command: str) -> None:
     if others := [unit for unit in others if _has_unit(unit.removesuffix(".service"))]:
         systemctl(*command, *others)
     wait_until(
-        lambda: not systemctl("show", "--value", "--property=Job", mount).stdout.strip(), COMPANIONS_PATIENCE, 0.05
+        lambda: not systemctl("show", "--value", "--property=Job", mount).stdout.strip(), COMPANIONS_TIMEOUT, 0.05
     )
 
 
@@ -147,7 +147,7 @@ def wait_for_companions(place: NodePaths) -> None:
     from clusterd.mount import mounting
 
     ready = {"clusterd-mount": lambda: mounting.mounted_type(MOUNT) is not None, "clusterd-web": _accepts_browsers}
-    deadline = Deadline(COMPANIONS_PATIENCE)
+    deadline = Deadline(COMPANIONS_TIMEOUT)
     for name, is_ready in ready.items():
         while detached.is_running(place, name) and not is_ready() and deadline.left:
             deadline.sleep()
@@ -221,7 +221,7 @@ def _stop_listener(place: NodePaths) -> None:
         return
     try:
         creator = os.fstat(socket_file).st_uid
-        with sockets.connect(f"/proc/self/fd/{socket_file}", START_PATIENCE) as connection:
+        with sockets.connect(f"/proc/self/fd/{socket_file}", START_TIMEOUT) as connection:
             daemon = peer_of(connection)
     except ConnectionRefusedError:
         return
@@ -293,14 +293,14 @@ def _wait_for_reply(place: NodePaths, read_exit: Callable[[], str | None]) -> in
 
     read_exit: returns the daemon's output if it has exited, otherwise None.
     """
-    deadline = Deadline(START_PATIENCE)
+    deadline = Deadline(START_TIMEOUT)
     while deadline.left:
         with contextlib.suppress(ClientError), Client(place.socket, name="clusterctl") as client:
             return client.status()["node"]["pid"]
         if (output := read_exit()) is not None:
             raise Failed(f"clusterd could not start: {output}")
         deadline.sleep()
-    raise Failed(f"clusterd did not reply within {START_PATIENCE:.0f} s of being started", "see its log")
+    raise Failed(f"clusterd did not reply within {START_TIMEOUT:.0f} s of being started", "see its log")
 
 
 def find_obstacles(place: NodePaths) -> list[str]:

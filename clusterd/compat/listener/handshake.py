@@ -33,7 +33,7 @@ _REFUSAL = 0.1
 """Seconds until a program is refused, so that it cannot keep the daemon busy with its attempts."""
 _FIRST_MESSAGE = 5.0
 """Seconds within which a program has to send its first message."""
-PATIENCE = 10.0
+RING_TIMEOUT = 10.0
 """Seconds for which programs wait until the daemon is in a ring. Then they receive EAGAIN. Most of them try again."""
 _LONGEST_NAME = 15
 """The kernel cuts the names of processes to this length."""
@@ -117,7 +117,7 @@ class Acceptor:
         """Pass a program to the daemon, and return the answer for the program."""
         self._number = number = self._number + 1 & 0xFFFFFFFF
         request = Request(Kind.CHECK, number, credentials, service, await complete_process_name(credentials.pid))
-        deadline = self._loop.time() + PATIENCE
+        deadline = self._loop.time() + RING_TIMEOUT
         while (result := await self._hand_over(sock, request)).error == errno.EAGAIN and self._loop.time() < deadline:
             await asyncio.sleep(_PAUSE)
         if result.error:

@@ -59,7 +59,7 @@ class Request(BaseModel):
         """Return the words for the record, starting with an infinitive; "" for the operation's name. No secrets."""
         return ""
 
-    def patience(self) -> float | None:
+    def time_limit(self) -> float | None:
         """Return the number of seconds after which the server aborts the request; None if it never does."""
         seconds: float | None = getattr(self, "timeout", None)
         return seconds

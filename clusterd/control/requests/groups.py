@@ -43,7 +43,7 @@ class SendToGroup(JoinGroup, Change):
     timeout: Seconds = 10.0
     messages: list[Annotated[bytes, Field(max_length=MAX_MESSAGE)]] = Field(max_length=MAX_MESSAGES)
 
-    def patience(self) -> None:
+    def time_limit(self) -> None:
         return None
 
 

@@ -16,7 +16,7 @@ from clusterd.text import plural
 from transport.core import Log
 from transport.errors import ClusterError
 
-PATIENCE = 5.0
+IDLE_TIMEOUT = 5.0
 """Seconds without a configuration change after which a command counts as interrupted."""
 
 
@@ -36,7 +36,7 @@ class DeviceVotes:
         config = self._cluster.config
         if config.config_version != self._version:
             self._version, self._since, self._checked = config.config_version, self._clock(), False
-        if self._checked or self._clock() - self._since < PATIENCE or not self._cluster.first:
+        if self._checked or self._clock() - self._since < IDLE_TIMEOUT or not self._cluster.first:
             return
         draft = ConfigDraft(config.text)
         votes = device_section.wanted_votes(draft)

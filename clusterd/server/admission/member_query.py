@@ -68,10 +68,10 @@ class MemberQuery(Generic[Answer]):
         self._one = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def ask(self, question: dict[str, Any], patience: float) -> dict[NodeId, Answer]:
+    async def ask(self, question: dict[str, Any], timeout: float) -> dict[NodeId, Answer]:
         """Return the answers of the members, including this node's.
 
-        patience: seconds to wait for the others after this node's answer. Members that have not answered by then are
+        timeout: seconds to wait for the others after this node's answer. Members that have not answered by then are
                   omitted, for example because they have left or run an older version.
         Raises the errors of `respond` on this node.
         """
@@ -82,7 +82,7 @@ class MemberQuery(Generic[Answer]):
             self._values.set_value(self._key, json.dumps({"id": self._asked, **question}).encode())
             try:
                 self._answers[self._values.me] = self._read(await self._respond(question))
-                async with asyncio.timeout(patience):
+                async with asyncio.timeout(timeout):
                     while members.keys() - self._answers.keys():
                         await self._news.wait()
                         self._news.clear()

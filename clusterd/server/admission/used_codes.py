@@ -27,7 +27,7 @@ KEY = "clusterd/used-codes"
 """The status value with a node's list."""
 MAX_USERS = 400
 """Users whose latest claim is kept. More would not fit into a status value."""
-PATIENCE = 5.0
+TIMEOUT = 5.0
 """Seconds to wait for the other members and for the disk."""
 _RECHECK = 0.2  # seconds; no event reports that a member has left
 
@@ -63,7 +63,7 @@ class UsedCodes:
         """
         claim = (step, os.urandom(8).hex())
         self._add({user: claim})
-        deadline = self._values.loop.time() + PATIENCE
+        deadline = self._values.loop.time() + TIMEOUT
         while True:
             shown = {node: self._claims_of(node).get(user, (0, "")) for node in self._answering_members()}
             if self._claims.get(user) != claim or any(one != claim and one[0] >= step for one in shown.values()):
@@ -77,7 +77,7 @@ class UsedCodes:
                 raise Refused(f"{names} did not confirm that the code is unused: try again with the next code")
             self._news.clear()
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._news.wait(), min(_RECHECK, PATIENCE))
+                await asyncio.wait_for(self._news.wait(), min(_RECHECK, TIMEOUT))
 
     def on_value_changed(self, event: ValueChanged) -> None:
         """Add the list of another node."""

@@ -105,7 +105,7 @@ class ClientRequests:
 
         later.deliver = deliver
         self._requests[ident] = _Running(end, request)
-        seconds = request.patience()
+        seconds = request.time_limit()
         if seconds is not None and seconds <= later.within:
             timer = self._server.loop.call_later(seconds, time_out)
 
@@ -123,7 +123,7 @@ class ClientRequests:
 
     async def _finish(self, ident: int, name: str, work: Coroutine[Any, Any, object], request: Request) -> None:
         self.unstarted.discard(ident)
-        seconds = request.patience()
+        seconds = request.time_limit()
         try:
             async with asyncio.timeout(seconds) as timer:
                 answer = {"id": ident, "ok": await work}

@@ -10,7 +10,7 @@ from clusterd.server.handlers.context import HandlerContext
 from transport.errors import NoQuorum
 from transport.io.waiters import Waiters
 
-PATIENCE = 0.5
+REOPEN_TIMEOUT = 0.5
 """Maximum number of seconds that a write waits for the store to reopen. Refusals must reach the client within 1 s."""
 
 
@@ -36,7 +36,7 @@ class Reopening:
             self._closed_at = None
         elif self._closed_at is None:
             self._closed_at = self._loop.time()
-            self._loop.call_later(PATIENCE, self._changed)  # `expected` returns False from that time on
+            self._loop.call_later(REOPEN_TIMEOUT, self._changed)  # `expected` returns False from that time on
         self._changed()
         if usable:
             self.release(True)
@@ -53,13 +53,13 @@ class Reopening:
         if not self._context.stays_quorate():
             return False
         try:
-            return await self._waiting.wait(None, timeout=PATIENCE)
+            return await self._waiting.wait(None, timeout=REOPEN_TIMEOUT)
         except TimeoutError:
             return False
 
     def expected(self) -> bool:
         """Return True if a write would currently wait for the store instead of being refused."""
-        just_closed = self._closed_at is not None and self._loop.time() < self._closed_at + PATIENCE
+        just_closed = self._closed_at is not None and self._loop.time() < self._closed_at + REOPEN_TIMEOUT
         return just_closed and self._context.stays_quorate()
 
 

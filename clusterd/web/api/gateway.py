@@ -38,7 +38,7 @@ class Gateway(AsyncClient):
         asked = check(operation, arguments)
         if self.in_browser and (private := next(filter(is_secret, (*asked.touched(), *asked.read())), None)):
             raise Denied(f"{private}: private files are not sent to browsers", "use an API token")
-        seconds = asked.patience()
+        seconds = asked.time_limit()
         given = {name: value for name, value in arguments.items() if name != "timeout"}
         if has_ident(operation):
             return await self._write(operation.name, given, seconds, ident)

@@ -28,7 +28,7 @@ class Notifications:
 async def test_a_missing_tree_does_not_hold_up_the_boot(monkeypatch: pytest.MonkeyPatch) -> None:
     """systemd regards the service as started before its timeout, and the process keeps waiting for the tree."""
     monkeypatch.setattr(program, "REPORT_DELAY", 0.0)
-    monkeypatch.setattr(program, "START_PATIENCE", 0.01)
+    monkeypatch.setattr(program, "START_TIMEOUT", 0.01)
     notifications, tree = Notifications(), asyncio.Event()
     mount = program.Mount(cast(Any, None), logging.getLogger("mount"), cast(Any, notifications))
     mount._session = cast(Any, SimpleNamespace(first_tree=tree))

@@ -360,7 +360,7 @@ def test_a_missing_node_is_named_and_not_awaited_forever(
     changeover, announced = prepare(host)[1], list[drive.Waiting]()
     if begun:
         changeover.begin()
-    monkeypatch.setattr(drive, "_PATIENCE", 0)
+    monkeypatch.setattr(drive, "_REPORT_DELAY", 0)
     monkeypatch.setattr(drive, "_DEADLINE", 0)
     with pytest.raises(error, match="hp2"):
         drive.run(changeover, MagicMock(find_silent=lambda seconds: set()), announced.append)

@@ -90,7 +90,7 @@ def test_mount_that_waits_for_the_tree_does_not_hold_up_the_command(
     monkeypatch.setattr(service, "_has_unit", lambda _: True)
     monkeypatch.setattr(service, "_wait_for_reply", lambda *_: 1)
     monkeypatch.setattr(service, "replaced_units", SimpleNamespace(is_wanted=bool, start_enabled=bool))
-    monkeypatch.setattr(service, "COMPANIONS_PATIENCE", 0.01)
+    monkeypatch.setattr(service, "COMPANIONS_TIMEOUT", 0.01)
     action(NodePaths(tmp_path / "corosync.conf", tmp_path, str(tmp_path / "socket")))
     jobs = [words for words in calls if "clusterd-mount.service" in words and words[0] != "show"]
     assert jobs and all("--no-block" in words for words in jobs)

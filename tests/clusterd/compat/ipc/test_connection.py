@@ -236,7 +236,7 @@ async def test_program_waits_until_the_daemon_is_ready(tmp_path: Path) -> None:
 
 
 async def test_program_does_not_wait_forever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handshake, "PATIENCE", 0.05)
+    monkeypatch.setattr(handshake, "RING_TIMEOUT", 0.05)
     async with site(tmp_path) as running:
         running.service.error = errno.EAGAIN
         with pytest.raises(BlockingIOError):

@@ -21,7 +21,7 @@ from clusterd.control.requests.joining import JoiningHost
 from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission.admission import Busy, NotAdmitted
 from clusterd.server.admission.checks import CLOCK_LIMIT, DEVICE_LEVEL, check_host, choose_id
-from clusterd.server.admission.device_votes import PATIENCE
+from clusterd.server.admission.device_votes import IDLE_TIMEOUT
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.config.samples import BASE, config_of, identity, node, nodelist, three
 from tests.clusterd.server.admission.test_admission import HP4, NOW, TICKET, TOKEN, World, with_device
@@ -231,7 +231,7 @@ async def test_the_device_keeps_its_votes_while_a_command_is_still_making_change
     """Each change restarts the wait, or the device would get its vote back in the middle of a join."""
     world = DeviceWorld()
     for _ in range(3):
-        await world.wait(PATIENCE - 1)
+        await world.wait(IDLE_TIMEOUT - 1)
         world.edit(lambda _: None)
     assert world.votes == 1
     await world.wait()

@@ -10,7 +10,7 @@ from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
-from clusterd.server.admission.device_votes import PATIENCE, DeviceVotes
+from clusterd.server.admission.device_votes import IDLE_TIMEOUT, DeviceVotes
 from tests.clusterd.server.admission.test_admission import Cluster
 
 
@@ -31,7 +31,7 @@ class World:
     def votes(self) -> int:
         return device_section.device_votes(ConfigDraft(self.cluster.config.text))
 
-    async def wait(self, seconds: float = PATIENCE) -> None:
+    async def wait(self, seconds: float = IDLE_TIMEOUT) -> None:
         await self.device.check()
         self.now += seconds
         await self.device.check()
@@ -44,7 +44,7 @@ def world() -> World:
 
 async def test_an_interrupted_command_is_completed(world: World) -> None:
     """Three nodes need no vote of the device. The change waits, because a command may still be running."""
-    await world.wait(PATIENCE - 0.1)
+    await world.wait(IDLE_TIMEOUT - 0.1)
     assert world.votes == 1
     await world.wait(0.2)
     assert world.votes == 0

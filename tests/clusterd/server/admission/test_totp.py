@@ -176,11 +176,11 @@ async def test_a_used_code_is_on_the_disk_before_it_is_accepted(world: LoginWorl
 
 
 async def test_a_silent_member_prevents_a_login_unless_it_is_older(world: LoginWorld, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(used_codes, "PATIENCE", 0.05)
+    monkeypatch.setattr(used_codes, "TIMEOUT", 0.05)
     world.values[99] = {}
     with pytest.raises(Refused, match="did not confirm"):
         await world.login.log_in(ADDRESS, "admin", PASSWORD, CODE)
-    monkeypatch.setattr(used_codes, "PATIENCE", 60)
+    monkeypatch.setattr(used_codes, "TIMEOUT", 60)
     world.values[99] = {running_version.KEY: b"{}"}
     assert await logs_in(world, NEXT)
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from cfs.log.disk_requests import StoreHealth, StoreImage
-from clusterd.health.device_summary import PATIENCE
+from clusterd.health.device_summary import REPORT_DELAY
 from clusterd.server.handlers import cluster_problems
 from clusterd.server.handlers.status import NodeViews
 from tests.clusterd.arbitrated import ArbitratedCluster
@@ -59,7 +59,7 @@ def test_arbiter_needs_no_setup_because_a_node_cannot_read_its_key(monkeypatch: 
 def test_removed_node_is_not_told_to_repair_its_connection_to_the_arbiter() -> None:
     cluster = ArbitratedCluster(2)
     cluster.stop_arbiter()
-    cluster.run(PATIENCE + 1.0)
+    cluster.run(REPORT_DELAY + 1.0)
     views = views_of(cluster, cluster.hosts[1].node)
     views.problems.update()
     status = views.status()

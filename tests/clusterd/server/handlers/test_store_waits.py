@@ -37,10 +37,10 @@ async def writable(memory: MemoryCluster, seconds: float) -> list[bool]:
     return told
 
 
-@pytest.mark.parametrize("patience", [store_waits.PATIENCE, 0.0])
-def test_a_returning_node_makes_no_file_system_read_only(patience: float, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("timeout", [store_waits.REOPEN_TIMEOUT, 0.0])
+def test_a_returning_node_makes_no_file_system_read_only(timeout: float, monkeypatch: pytest.MonkeyPatch) -> None:
     """The store closes for a few milliseconds, and writes wait until it reopens."""
-    monkeypatch.setattr(store_waits, "PATIENCE", patience)
+    monkeypatch.setattr(store_waits, "REOPEN_TIMEOUT", timeout)
     memory = MemoryCluster(3)
     memory.run(2.0)
     memory.kill(3)
@@ -48,7 +48,7 @@ def test_a_returning_node_makes_no_file_system_read_only(patience: float, monkey
     memory.boot(3, ring_seq=1000)
     told = asyncio.run(writable(memory, 5.0))
     assert memory.hosts[3].node.replica.write_refusal() is None
-    assert told == ([True] if patience else [True, False, True])
+    assert told == ([True] if timeout else [True, False, True])
 
 
 def test_a_loss_of_quorum_makes_file_systems_read_only_at_once() -> None:
