@@ -69,8 +69,8 @@ def _find_host_problems() -> Iterator[Problem]:
         elif holder is None and wanted and _is_enabled(unit):
             yield _warning(f"{unit}.service is not running", f"systemctl restart {unit}", code="compat_stopped")
     if wanted:
-        place = os.statvfs(_SHARED_MEMORY)
-        if (free := place.f_bavail * place.f_frsize) < _LEAST_MEMORY:
+        usage = os.statvfs(_SHARED_MEMORY)
+        if (free := usage.f_bavail * usage.f_frsize) < _LEAST_MEMORY:
             text = f"{_SHARED_MEMORY} is almost full ({free >> 20} MiB left), so programs cannot connect"
             yield _warning(text, f"mount -o remount,size=50% {_SHARED_MEMORY}", code="shared_memory_low")
 

@@ -21,29 +21,29 @@ from clusterd.state.node_paths import NodePaths, node_paths
 Report = Callable[[str], None]
 
 
-def allow_configured(place: NodePaths, report: Report, warn: Report, *, only_first: bool = False) -> None:
+def allow_configured(paths: NodePaths, report: Report, warn: Report, *, only_first: bool = False) -> None:
     """Allow the storages, and report each. A failure is only a warning.
 
     only_first: do nothing if this host has its list already.
     """
-    for allow in extensions.load_all("storages").values() if place.is_default else ():
+    for allow in extensions.load_all("storages").values() if paths.is_default else ():
         try:
-            allow(partial(read_storages, place), report, warn, only_first)
+            allow(partial(read_storages, paths), report, warn, only_first)
         except (ClientError, OSError) as error:
             reason = error.message if isinstance(error, ClientError) else str(error)
             warn(f"no storages were allowed for guests: {reason}; see `clusterctl storage list`")
 
 
-def read_storages(place: NodePaths) -> tuple[str, str]:
+def read_storages(paths: NodePaths) -> tuple[str, str]:
     """Return the text of storage.cfg and this node's name, even if the daemon is down. Raises ClientError, OSError."""
-    if (config := create.read_own_config(place)) is None:
+    if (config := create.read_own_config(paths)) is None:
         return "", ""
     try:
-        with Client(place.socket, name="clusterctl") as client:
+        with Client(paths.socket, name="clusterctl") as client:
             data = b"".join(file["data"] for file in client.files([STORAGES])["files"])
     except NoDaemon:
         try:
-            tree = old_cluster.read_state(place)
+            tree = old_cluster.read_state(paths)
         except (DatabaseDamaged, sqlite3.Error, ValueError) as error:
             raise Failed(f"this node's store cannot be read: {error}") from None
         data = b"".join(bytes(entry.data) for entry in tree.ls() if entry.path == STORAGES) if tree else b""

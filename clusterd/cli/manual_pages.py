@@ -65,17 +65,17 @@ def write_pages(directory: str, names: Iterable[str]) -> list[str]:
 
     Raises Failed.
     """
-    where = f"{directory}/man{SECTION}"
+    folder = f"{directory}/man{SECTION}"
     written = []
     try:
-        os.makedirs(where, exist_ok=True)
+        os.makedirs(folder, exist_ok=True)
         for name in names:
-            path = f"{where}/{name}.{SECTION}"
+            path = f"{folder}/{name}.{SECTION}"
             with open(path, "w", encoding="utf-8") as file:
                 file.write(PAGES[name]().text)
             written.append(path)
     except OSError as error:
-        raise Failed(f"{error.filename or where}: {error.strerror}") from None
+        raise Failed(f"{error.filename or folder}: {error.strerror}") from None
     return written
 
 

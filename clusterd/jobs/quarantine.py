@@ -30,8 +30,8 @@ def find_folder(rows: list[SetAside], ident: str) -> Path:
     if len(matches) != 1:
         reason = "several ids start with this prefix" if matches else "no such id"
         raise NotFound(f"{ident}: {reason}", "to list all ids, run `clusterctl fs discarded`")
-    place, name = Path(matches[0]["file"]), matches[0]["id"]
-    return next((path for path in (place, *place.parents) if path.name == name), place)
+    file, name = Path(matches[0]["file"]), matches[0]["id"]
+    return next((path for path in (file, *file.parents) if path.name == name), file)
 
 
 def read_folder(

@@ -112,7 +112,7 @@ def up(
 
 
 def _create(name: str, shape: dict[str, Any], directory: str | None) -> Lab:
-    place = layout.path_of_lab(name)
+    default = layout.path_of_lab(name)
     if directory is not None:
         path = os.path.abspath(directory)
         if os.path.exists(path) and (not os.path.isdir(path) or os.listdir(path)):
@@ -122,14 +122,14 @@ def _create(name: str, shape: dict[str, Any], directory: str | None) -> Lab:
         except OSError as error:
             raise Failed(f"{path} cannot be created: {error.strerror}", "choose another --dir") from None
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(place)  # a link left behind by a lab whose directory was removed manually
-        os.symlink(path, place)
+            os.unlink(default)  # a link left behind by a lab whose directory was removed manually
+        os.symlink(path, default)
     else:
-        if os.path.islink(place):
-            os.unlink(place)
-        shutil.rmtree(place, ignore_errors=True)  # left by an interrupted `lab up`, without lab.json
-        os.mkdir(place, 0o700)
-        path = place
+        if os.path.islink(default):
+            os.unlink(default)
+        shutil.rmtree(default, ignore_errors=True)  # left by an interrupted `lab up`, without lab.json
+        os.mkdir(default, 0o700)
+        path = default
     lab = Lab(name, os.path.realpath(path), shape)
     try:
         files.write_node_files(lab)
@@ -345,10 +345,10 @@ def _shut_down(lab: Lab, keep: bool) -> None:
 
 
 def _remove(lab: Lab) -> None:
-    place = layout.path_of_lab(lab.name)
+    default = layout.path_of_lab(lab.name)
     shutil.rmtree(lab.directory, ignore_errors=True)
-    if os.path.islink(place):
-        os.unlink(place)
+    if os.path.islink(default):
+        os.unlink(default)
 
 
 def status(lab: Lab) -> Record:

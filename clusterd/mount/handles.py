@@ -450,9 +450,9 @@ class Handles:
             return None
         inode = handle.inode or (0 if node.pending else node.file.inode)
         if buffer is not None and not buffer.replaces_all and inode:
-            where = self._mirror.path_of(inode)
-            if where is not None or not buffer.is_self_contained:
-                return where
+            path = self._mirror.path_of(inode)
+            if path is not None or not buffer.is_self_contained:
+                return path
         above, _, name = node.path.rpartition("/")
         moved = self._mirror.path_of(handle.directory) if self._mirror.find(above) is None else None
         return f"{moved}/{name}" if moved is not None else node.path

@@ -40,14 +40,14 @@ def mount(path: Path, name: str, allow_other: bool) -> int:
     Raises Refused.
     """
     unmount_dead(path)
-    place = _kernel_path(path)
+    target = _kernel_path(path)
     try:
-        place.mkdir(exist_ok=True)
-        if any(place.iterdir()):
+        target.mkdir(exist_ok=True)
+        if any(target.iterdir()):
             raise Refused(f"{path} is not empty: move its files elsewhere first, because a mount would hide them")
     except OSError as error:
         raise Refused(f"{path} cannot be used as a mount point: {error.strerror}") from error
-    return _by_root(place, name, allow_other) if os.geteuid() == 0 else _by_user(place, name, allow_other)
+    return _by_root(target, name, allow_other) if os.geteuid() == 0 else _by_user(target, name, allow_other)
 
 
 def unmount(path: Path) -> None:
@@ -55,12 +55,12 @@ def unmount(path: Path) -> None:
 
     Does nothing if no file system is mounted there. Raises Refused.
     """
-    place = _kernel_path(path)
-    if mounted_type(place) is None:
+    target = _kernel_path(path)
+    if mounted_type(target) is None:
         return
     if os.geteuid() != 0:
-        _fusermount("-u", "-z", "--", str(place))
-    elif _libc.umount2(os.fsencode(place), _FORCE | _DETACH) != 0:
+        _fusermount("-u", "-z", "--", str(target))
+    elif _libc.umount2(os.fsencode(target), _FORCE | _DETACH) != 0:
         raise Refused(f"{path} could not be unmounted: {os.strerror(ctypes.get_errno())}")
 
 
@@ -70,11 +70,11 @@ def unmount_dead(path: Path) -> None:
     A file system whose process has exited ("Transport endpoint is not connected") is unmounted. Raises Refused for any
     other mount.
     """
-    place = _kernel_path(path)
-    while (there := mounted_type(place)) is not None:
-        if not there.startswith("fuse") or not _is_dead(place):
+    target = _kernel_path(path)
+    while (there := mounted_type(target)) is not None:
+        if not there.startswith("fuse") or not _is_dead(target):
             raise Refused(f"a file system ({there}) is already mounted at {path}: run `umount {path}` first")
-        unmount(place)
+        unmount(target)
 
 
 def responds(path: Path) -> bool:
@@ -85,7 +85,7 @@ def responds(path: Path) -> bool:
         return False
 
 
-def _is_dead(place: Path) -> bool:
+def _is_dead(target: Path) -> bool:
     """Return True if the process that served this mount has exited. Raises Refused if it does not answer.
 
     Uses statfs, because the kernel may answer stat from its cache without asking the process.
@@ -94,7 +94,7 @@ def _is_dead(place: Path) -> bool:
 
     def query_mount() -> None:
         try:
-            os.statvfs(place)
+            os.statvfs(target)
             found.append(0)
         except OSError as error:
             found.append(error.errno or 0)
@@ -103,28 +103,28 @@ def _is_dead(place: Path) -> bool:
     query.start()
     query.join(ANSWER_TIMEOUT)
     if not found:
-        raise Refused(f"the file system mounted at {place} is not responding: run `umount --force {place}`")
+        raise Refused(f"the file system mounted at {target} is not responding: run `umount --force {target}`")
     return found[0] in _DEAD
 
 
 def _kernel_path(path: Path) -> Path:
     """Return the path as it appears in /proc/self/mountinfo."""
-    place = path.absolute().parent.resolve() / path.name
-    return place if mounted_type(place) else place.resolve()
+    target = path.absolute().parent.resolve() / path.name
+    return target if mounted_type(target) else target.resolve()
 
 
-def mounted_type(place: Path) -> str | None:
-    """Return the type of the topmost file system mounted at `place`, or None (see proc_pid_mountinfo(5))."""
+def mounted_type(target: Path) -> str | None:
+    """Return the type of the topmost file system mounted at `target`, or None (see proc_pid_mountinfo(5))."""
     kind = None
     for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
         fields = line.split(b" ")
         point = re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), fields[4])
-        if point == os.fsencode(place):
+        if point == os.fsencode(target):
             kind = os.fsdecode(fields[fields.index(b"-") + 1])
     return kind
 
 
-def _by_root(place: Path, name: str, allow_other: bool) -> int:
+def _by_root(target: Path, name: str, allow_other: bool) -> int:
     try:
         descriptor = os.open(_DEVICE, os.O_RDWR | os.O_CLOEXEC)
     except OSError as error:
@@ -135,21 +135,21 @@ def _by_root(place: Path, name: str, allow_other: bool) -> int:
     if allow_other:
         options += ",allow_other"
     flags = _NOSUID | _NODEV | _NOATIME
-    if _libc.mount(name.encode(), os.fsencode(place), KIND.encode(), flags, options.encode()) != 0:
+    if _libc.mount(name.encode(), os.fsencode(target), KIND.encode(), flags, options.encode()) != 0:
         code = ctypes.get_errno()
         os.close(descriptor)
-        raise Refused(f"{place} could not be mounted: {os.strerror(code)}")
+        raise Refused(f"{target} could not be mounted: {os.strerror(code)}")
     return descriptor
 
 
-def _by_user(place: Path, name: str, allow_other: bool) -> int:
+def _by_user(target: Path, name: str, allow_other: bool) -> int:
     """Mount with fusermount3, which opens /dev/fuse and sends the descriptor over the socket given in _FUSE_COMMFD."""
     options = f"fsname={name},subtype={KIND.partition('.')[2]},nosuid,nodev,noatime,default_permissions"
     if allow_other and _others_allowed():
         options += ",allow_other"
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        _fusermount("-o", options, "--", str(place), channel=theirs.fileno())
+        _fusermount("-o", options, "--", str(target), channel=theirs.fileno())
         _, descriptors, _, _ = socket.recv_fds(ours, 1, 1, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT)
     return descriptors[0]
 

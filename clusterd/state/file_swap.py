@@ -30,21 +30,21 @@ class FileSwap:
     Invariant: each previous file is either in its original directory or in the `before-joining` folder below it.
     """
 
-    def __init__(self, place: NodePaths) -> None:
-        self._place = place
+    def __init__(self, paths: NodePaths) -> None:
+        self._paths = paths
         self._lock: int | None = None
-        self._folders = {place.config.parent: place.config.parent / FOLDER, place.state: place.state / FOLDER}
+        self._folders = {paths.config.parent: paths.config.parent / FOLDER, paths.state: paths.state / FOLDER}
 
     @property
     def _files(self) -> list[Path]:
         """All files to move. The configuration moves first, so that no daemon can start."""
-        place = self._place
-        small = [place.state / name for name in (*old_cluster.STATE_FILES, "store")]
-        return [place.config, place.authkey, place.identity, *small]
+        paths = self._paths
+        small = [paths.state / name for name in (*old_cluster.STATE_FILES, "store")]
+        return [paths.config, paths.authkey, paths.identity, *small]
 
     @property
     def _journal(self) -> Path:
-        return self._place.state / FOLDER / _JOURNAL
+        return self._paths.state / FOLDER / _JOURNAL
 
     @property
     def pending(self) -> bool:
@@ -55,7 +55,7 @@ class FileSwap:
     def complete(self) -> bool:
         """True if all new files exist. The configuration is written last."""
         journal = self._read()
-        return journal is not None and journal["moved"] and self._place.config.exists()
+        return journal is not None and journal["moved"] and self._paths.config.exists()
 
     @property
     def vote_requested(self) -> bool:
@@ -81,9 +81,9 @@ class FileSwap:
         return wait_until(self._lock_now, timeout, 0.05)
 
     def _lock_now(self) -> bool:
-        with self._place.owner_rights():
+        with self._paths.owner_rights():
             if self._lock is None:
-                path = self._place.state / f"{FOLDER}.lock"
+                path = self._paths.state / f"{FOLDER}.lock"
                 self._lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
             try:
                 fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -101,7 +101,7 @@ class FileSwap:
 
     def move_old_files(self) -> None:
         """Move the previous files to the `before-joining` folders. The daemon must not be running. Raises OSError."""
-        with self._place.owner_rights():
+        with self._paths.owner_rights():
             had = [path.name for path in self._files if path.exists()]
             for folder in self._folders.values():
                 folder.mkdir(mode=0o700, exist_ok=True)
@@ -116,11 +116,11 @@ class FileSwap:
 
         The daemon must not be running. Raises OSError.
         """
-        with self._place.owner_rights():
+        with self._paths.owner_rights():
             journal = self._read()
             if journal is None:  # nothing has been moved yet, or everything has been restored
                 self._delete_folders()
-                return self._place.config.exists()
+                return self._paths.config.exists()
             for path in self._files:  # incomplete new files
                 _remove(path.with_name(f"{path.name}.new"))
             for path in self._files if journal["moved"] else []:
@@ -131,15 +131,15 @@ class FileSwap:
                     _remove(path)
                     kept.replace(path)
             self._delete_folders()
-            return self._place.config.exists()
+            return self._paths.config.exists()
 
     def keep_new_files(self, reason: str) -> str | None:
         """Complete the join and quarantine the previous store. The daemon may be running. Raises OSError.
 
         Return the id of the quarantined store, or None if there was none.
         """
-        with self._place.owner_rights():
-            kept = old_cluster.quarantine_replaced_store(self._place, self._place.state / FOLDER / "store", reason)
+        with self._paths.owner_rights():
+            kept = old_cluster.quarantine_replaced_store(self._paths, self._paths.state / FOLDER / "store", reason)
             self._delete_folders()
         return kept
 
@@ -158,11 +158,11 @@ class FileSwap:
         return self._folders[path.parent] / path.name
 
     def _write(self, journal: dict[str, Any]) -> None:
-        with self._place.owner_rights():
+        with self._paths.owner_rights():
             spare_files.write_both(self._journal, json.dumps(journal).encode())
 
     def _read(self) -> dict[str, Any] | None:
-        with self._place.owner_rights():
+        with self._paths.owner_rights():
             raw = spare_files.read_intact(self._journal, spare_files.is_json)
             if raw is None and self.pending:  # assume the worst: delete nothing, and let the cluster decide
                 return {"had": [path.name for path in self._files], "moved": True, "asked": True}

@@ -46,15 +46,15 @@ If they are removed in this order, those that remain neither bring the others ba
 """
 
 
-def quarantine_store(place: NodePaths, reason: str) -> str | None:
+def quarantine_store(paths: NodePaths, reason: str) -> str | None:
     """Quarantine the store, and delete the state files.
 
     Return the id of the quarantined store, or None if there was none. The daemon must not be running. An interrupted
     call can be repeated. Raises OSError and StoreBusy.
     """
-    root = place.state / "store"
+    root = paths.state / "store"
     kept = None
-    with place.owner_rights():
+    with paths.owner_rights():
         if root.is_dir():
             lock = generations.lock(root)
             try:
@@ -64,19 +64,19 @@ def quarantine_store(place: NodePaths, reason: str) -> str | None:
                 remove_history(root / HISTORY)
             finally:
                 os.close(lock)
-    remove_state_files(place)
+    remove_state_files(paths)
     return kept
 
 
-def check_movable(place: NodePaths) -> str | None:
+def check_movable(paths: NodePaths) -> str | None:
     """Return why the store cannot be quarantined, or None if it can. The store must not be a link to another disk."""
-    store = place.state / "store"
+    store = paths.state / "store"
     if not store.is_symlink():
         return None
-    return f"{store} is a link; replace it with its target, or mount that disk at {place.state}"
+    return f"{store} is a link; replace it with its target, or mount that disk at {paths.state}"
 
 
-def quarantine_standalone_tree(place: NodePaths, config: ClusterConfig, log: Log) -> None:
+def quarantine_standalone_tree(paths: NodePaths, config: ClusterConfig, log: Log) -> None:
     """Quarantine the tree of a standalone host that an administrator has manually added to a cluster's nodelist.
 
     Call this before the daemon starts, because the cluster must not receive the host's files. Raises OSError and
@@ -85,39 +85,39 @@ def quarantine_standalone_tree(place: NodePaths, config: ClusterConfig, log: Log
     if len(config.transport.nodes) == 1:
         return
     try:
-        last = last_config.read(place.state, log)
+        last = last_config.read(paths.state, log)
     except (WireError, ConfigError):
         return  # it is unknown whether this host was standalone
     if last is None or not last.standalone:
         return
-    kept = quarantine_store(place, f"before this host was added to the cluster {config.cluster_name}")
+    kept = quarantine_store(paths, f"before this host was added to the cluster {config.cluster_name}")
     if kept is not None:  # there may be no store, or an interrupted start has already moved it
         command = f"clusterctl fs discarded {kept}"
         log.warning(f"this host was standalone until now: old files quarantined; to list them, run {command}")
 
 
-def find_guests(place: NodePaths) -> dict[int, str]:
+def find_guests(paths: NodePaths) -> dict[int, str]:
     """Return the guests configured in the current tree, as id -> node. Raises OSError.
 
     The daemon must not be running.
     """
-    root = place.state / "store"
-    with place.owner_rights():
-        paths = [
+    root = paths.state / "store"
+    with paths.owner_rights():
+        files = [
             path
             for number in generations.list_numbers(root)[-1:]
             for path in read_tree(generations.generation_path(root, number))[0]
         ]
-    return {guest.number: guest.node for guest in map(parse_guest_path, paths) if guest is not None}
+    return {guest.number: guest.node for guest in map(parse_guest_path, files) if guest is not None}
 
 
-def read_state(place: NodePaths) -> TreeState | None:
+def read_state(paths: NodePaths) -> TreeState | None:
     """Return the current tree, or None if there is no store. The daemon must not be running.
 
     Raises OSError, and DatabaseDamaged or ValueError if the store is damaged.
     """
-    root = place.state / "store"
-    with place.owner_rights():
+    root = paths.state / "store"
+    with paths.owner_rights():
         for number in generations.list_numbers(root)[-1:]:
             return _load(generations.generation_path(root, number))[0]
     return None
@@ -135,23 +135,23 @@ def _load(path: Path) -> tuple[TreeState, LogPosition]:
     return state, end
 
 
-def remove_state_files(place: NodePaths) -> None:
+def remove_state_files(paths: NodePaths) -> None:
     """Delete STATE_FILES and their temporary and damaged copies, which may contain cluster keys."""
-    with place.owner_rights():
+    with paths.owner_rights():
         for name in STATE_FILES:
-            for path in place.state.glob(f"{name}*"):
+            for path in paths.state.glob(f"{name}*"):
                 if path.name in (name, f"{name}.new", f"{name}.damaged"):
                     path.unlink(missing_ok=True)
 
 
-def quarantine_replaced_store(place: NodePaths, old: Path, reason: str) -> str | None:
+def quarantine_replaced_store(paths: NodePaths, old: Path, reason: str) -> str | None:
     """Quarantine a store from another directory, including the data that was already quarantined in it.
 
     The daemon may already be using the new store. Return the id of the quarantined store, or None if there was
     none.
     """
-    root = place.state / "store"
-    with place.owner_rights():
+    root = paths.state / "store"
+    with paths.owner_rights():
         if not old.is_dir():
             return None
         (root / FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -26,13 +26,13 @@ def quarantine_reason(cluster: str) -> str:
     return f"before this host joined the cluster {cluster}"
 
 
-def restore_at_start(place: NodePaths, log: Callable[[str], object]) -> bool:
+def restore_at_start(paths: NodePaths, log: Callable[[str], object]) -> bool:
     """Restore the previous files if the new ones are incomplete. Call this before the daemon starts.
 
     The missing files will never be written, because the join command is no longer running. Return False if there is no
     previous configuration to start with. Raises OSError.
     """
-    swap = FileSwap(place)
+    swap = FileSwap(paths)
     if not swap.pending or swap.complete or not swap.lock():
         return True
     try:
@@ -49,8 +49,8 @@ class UnfinishedJoin:
     The methods block on disk access, so they must not be called on the event loop.
     """
 
-    def __init__(self, place: NodePaths, log: Log) -> None:
-        self._swap = FileSwap(place)
+    def __init__(self, paths: NodePaths, log: Log) -> None:
+        self._swap = FileSwap(paths)
         self._log = log
         self.pending = self._swap.pending
         """False once the join has been resolved. It stays False, because no join can start while the daemon runs."""

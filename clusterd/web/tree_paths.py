@@ -49,7 +49,7 @@ def normal_path(path: str) -> str:
     return path
 
 
-def describe_place(path: str) -> Mapping[str, Any]:
+def describe_path(path: str) -> Mapping[str, Any]:
     """Return the template's variables for the path above a page: its directories with their paths."""
     parts = path.split("/") if path else []
     above = [(name, "/".join(parts[: place + 1])) for place, name in enumerate(parts)]

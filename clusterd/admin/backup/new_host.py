@@ -153,14 +153,14 @@ def old_arbiter(backup: Backup) -> OldArbiter | None:
     return OldArbiter(keys["host"], shlex.join(words), by_hand, bool(draft.sections("quorum", "device", "heuristics")))
 
 
-def check_restore(place: NodePaths, backup: Backup, host: NewHost) -> StateImage:
+def check_restore(paths: NodePaths, backup: Backup, host: NewHost) -> StateImage:
     """Try all that `restore_host` needs without changing anything, and return the tree. Raises ClientError."""
-    create.check_no_corosync_cluster(place)
+    create.check_no_corosync_cluster(paths)
     config, image = _configuration(host, bytes(range(authkey.IDENTITY))), restored_tree.build_tree(backup)
-    if service.running_pid(place) is None:  # a running daemon has the ports itself
+    if service.running_pid(paths) is None:  # a running daemon has the ports itself
         _check_ports(config, host)
     size = 2 * sum(len(entry.data) for entry in image.entries.values()) + _SPARE_BYTES
-    for folder, needed in ((place.config.parent, len(config.text)), (place.state, size)):
+    for folder, needed in ((paths.config.parent, len(config.text)), (paths.state, size)):
         existing = next(one for one in (folder, *folder.parents) if os.path.exists(one))  # noqa: PTH110  never raises
         if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
             raise Denied(f"cannot write {folder}", f"nothing was changed; make {existing} a writable directory")
@@ -194,32 +194,32 @@ def _check_ports(config: ClusterConfig, host: NewHost) -> None:
                     raise Conflict(f"another program is using UDP port {port} of {address}", hint) from None
 
 
-def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost, report: ReportStep) -> Started:
+def restore_host(paths: NodePaths, swap: FileSwap, backup: Backup, host: NewHost, report: ReportStep) -> Started:
     """Replace this host's files with those of the backup, and start the cluster.
 
     swap: this host's files, which this process must have locked.
     If a step fails, everything is rolled back, and its error is raised.
     """
-    image, identity = check_restore(place, backup, host), os.urandom(authkey.IDENTITY)
-    was_running = service.running_pid(place) is not None
+    image, identity = check_restore(paths, backup, host), os.urandom(authkey.IDENTITY)
+    was_running = service.running_pid(paths) is not None
 
     def roll_back() -> None:
         if swap.pending or was_running:
-            service.stop(place)
+            service.stop(paths)
             if swap.restore() and was_running:
-                service.start(place)
+                service.start(paths)
 
     done = guard.clean_up_if_killed(roll_back)
     try:
-        service.stop(place)
+        service.stop(paths)
         swap.move_old_files()
-        with place.owner_rights():
-            write_store(place, image, host.id)
-        place.write(place.authkey, os.urandom(authkey.NEW_KEY))
-        place.write(place.identity, identity)
-        place.write(place.config, _configuration(host, identity).text, 0o640)
+        with paths.owner_rights():
+            write_store(paths, image, host.id)
+        paths.write(paths.authkey, os.urandom(authkey.NEW_KEY))
+        paths.write(paths.identity, identity)
+        paths.write(paths.config, _configuration(host, identity).text, 0o640)
         report(f"wrote {len(image.entries)} files and directories, the configuration and new keys")
-        started = create.create_cluster(place, NewCluster(backup.cluster, host.name, {}, host.id), report)
+        started = create.create_cluster(paths, NewCluster(backup.cluster, host.name, {}, host.id), report)
     except BaseException:
         roll_back()
         done()
@@ -231,7 +231,7 @@ def restore_host(place: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
     return started
 
 
-def write_store(place: NodePaths, image: StateImage, me: NodeId) -> None:
+def write_store(paths: NodePaths, image: StateImage, me: NodeId) -> None:
     """Write a store with a history of its own, of which this node is the only holder.
 
     The tree is at log index 1, because a store that starts at index 0 could be rebuilt from its log alone.
@@ -241,7 +241,7 @@ def write_store(place: NodePaths, image: StateImage, me: NodeId) -> None:
         ring_id=ring, parent=NO_RING, first_index=0, voter_set=1, kind=EpochKind.MAJORITY, era=0, holders=(me,)
     )
     position = LogPosition(image.index, ring, os.urandom(32))
-    root = place.state / "store"
+    root = paths.state / "store"
     root.mkdir(mode=0o700, exist_ok=True)
     request = ReplaceStore(
         receipt=0,

@@ -153,8 +153,8 @@ class NodeFacts:
             from clusterd.lab.layout import load_existing
 
             lab = load_existing(self._selected.lab_name)
-            where = Path(lab.node_dir(lab.node(self._selected.node)))
-            return DaemonOptions(where / "corosync.conf", where / "state", node=where.name)
+            folder = Path(lab.node_dir(lab.node(self._selected.node)))
+            return DaemonOptions(folder / "corosync.conf", folder / "state", node=folder.name)
         return DaemonOptions(DEFAULT_CONFIG, DEFAULT_STATE, node=None)
 
     @property

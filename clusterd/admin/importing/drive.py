@@ -61,7 +61,7 @@ class Waiting:
 
 
 def prepare(
-    place: NodePaths,
+    paths: NodePaths,
     target: Stack,
     without: Collection[str],
     findings: Findings,
@@ -76,7 +76,7 @@ def prepare(
     without: names of nodes that are switched off.
     can_ask: True if an operator can compare a fingerprint. Then a cluster without a key is left to `agree_on_key`.
     """
-    present, last = _read_state(place, target)
+    present, last = _read_state(paths, target)
     cleared = last is not None and last.target == target and last.cleared
     source = old_config.CONFIG if present is None else old_config.ORIGINAL
     if not source.exists():
@@ -96,7 +96,7 @@ def prepare(
             secret = old_config.read_key(source)
     if not cleared:
         host_checks.check_programs(findings)
-        (to_clusterd if target == CLUSTERD else to_corosync).check_host(place, findings)
+        (to_clusterd if target == CLUSTERD else to_corosync).check_host(paths, findings)
     if config is None:
         return None
     absent = _find_absent(config, without)
@@ -108,7 +108,7 @@ def prepare(
     lockstep = Lockstep(config.me, peers, secret or NO_KEY, target, os.urandom(RUN // 2).hex())
     kind = to_clusterd.ToClusterd if target == CLUSTERD else to_corosync.ToCorosync
     with findings.attempt():
-        changeover = kind(place, lockstep, config, own, absent, reporter)
+        changeover = kind(paths, lockstep, config, own, absent, reporter)
         if not cleared:
             changeover.check(findings)
         changeover.describe()
@@ -117,15 +117,15 @@ def prepare(
     return None
 
 
-def _read_state(place: NodePaths, target: Stack) -> tuple[ClusterConfig | None, progress.Progress | None]:
+def _read_state(paths: NodePaths, target: Stack) -> tuple[ClusterConfig | None, progress.Progress | None]:
     """Return clusterd's configuration and the last changeover. Raises Conflict if this host cannot change its stack."""
-    last, present = progress.read(place), create.cluster_config(place)
+    last, present = progress.read(paths), create.cluster_config(paths)
     if present is not None and (last is None or (last.finished and last.target == COROSYNC)):
         text = f"this host is in the cluster {present.cluster_name}, but was not imported"
         raise Conflict(text, "nothing was changed; remove this node before its cluster goes back to corosync")
-    with place.owner_rights():
+    with paths.owner_rights():
         # After this host's first report, the other nodes may have begun. They need this one to go back.
-        has_reported = place.identity.exists() and not place.config.exists()
+        has_reported = paths.identity.exists() and not paths.config.exists()
     if last is None and target == COROSYNC and not has_reported:
         raise Conflict("this host's cluster was not imported", "nothing was changed")
     return present, last

@@ -44,7 +44,7 @@ class HostChangeover(Changeover):
 
     def __init__(
         self,
-        place: NodePaths,
+        paths: NodePaths,
         lockstep: Lockstep,
         config: ClusterConfig,
         own: Mapping[LinkId, str],
@@ -52,7 +52,7 @@ class HostChangeover(Changeover):
         report: Report,
     ) -> None:
         super().__init__(lockstep)
-        self.place = place
+        self.paths = paths
         self.config = config
         self.report = report
         self.expected = config.transport.nodes.keys() - set(without)
@@ -60,7 +60,7 @@ class HostChangeover(Changeover):
         self._held = contextlib.ExitStack()
         self.gap: tuple[float, float] | None = None
         """When this host's old stack stopped, and when it was quorate again; None if this run has not changed it."""
-        self._last = progress.read(place)
+        self._last = progress.read(paths)
         running = tuple(unit for unit, program in _MANAGERS.items() if programs.is_running(program))
         if self._last is None or (self._last.finished and self._last.target != self.target):
             kept = pacemaker.in_maintenance() if PACEMAKER.unit in running else True
@@ -84,7 +84,7 @@ class HostChangeover(Changeover):
     @property
     def begun(self) -> bool:
         """True if this host has been changed, but not completely."""
-        last = progress.read(self.place)
+        last = progress.read(self.paths)
         return last is not None and not last.finished
 
     @property
@@ -106,7 +106,7 @@ class HostChangeover(Changeover):
 
     def read_old_config(self) -> bytes:
         """Return corosync's configuration, as `stop_clusterd` leaves it. clusterd-compat overwrites that file."""
-        current = create.cluster_config(self.place)
+        current = create.cluster_config(self.paths)
         if current is None:
             return old_config.CONFIG.read_bytes()
         original = old_config.ORIGINAL.read_bytes()
@@ -126,7 +126,7 @@ class HostChangeover(Changeover):
         text = self.read_old_config()
         self._check_addresses(text, findings)
         with findings.attempt():
-            daemon = service.running_pid(self.place)
+            daemon = service.running_pid(self.paths)
             stacks = [*programs.find_processes(COROSYNC.process), *([daemon] if daemon else [])]
             channel.try_ports(self.config, self._own, stacks)
         if programs.is_running(PACEMAKER):
@@ -135,7 +135,7 @@ class HostChangeover(Changeover):
 
     def _check_addresses(self, text: bytes, findings: Findings) -> None:
         config = self.config
-        file = str(old_config.CONFIG) if create.cluster_config(self.place) is None else None  # else it differs
+        file = str(old_config.CONFIG) if create.cluster_config(self.paths) is None else None  # else it differs
         for node in config.transport.nodes.values():
             for name in node.addresses.values():
                 if resolve_address(name, config.ip_version) is None:
@@ -184,7 +184,7 @@ class HostChangeover(Changeover):
         self._new = replace(self._new, maintenance=kept, unmanaged=unmanaged)
 
     def begin(self) -> None:
-        progress.write(self.place, self._new)
+        progress.write(self.paths, self._new)
 
     def release_resources(self) -> None:
         if programs.is_running(PACEMAKER):
@@ -218,31 +218,31 @@ class HostChangeover(Changeover):
 
         The configuration is deleted last, so this can be interrupted at any point and repeated.
         """
-        place = self.place
-        was_running = service.running_pid(place) is not None
-        programs.stop_sockets(place)
-        service.stop(place, for_good=True)
+        paths = self.paths
+        was_running = service.running_pid(paths) is not None
+        programs.stop_sockets(paths)
+        service.stop(paths, for_good=True)
         if was_running:
             self.report("stopped clusterd")
-        current = create.cluster_config(place)
+        current = create.cluster_config(paths)
         if current is not None:
             self._hand_back(current)
-        with place.owner_rights():
-            if not place.config.exists():  # `recover` would restore it from this copy, and start clusterd
-                spare_files.remove_both(place.state / last_config.NAME)
+        with paths.owner_rights():
+            if not paths.config.exists():  # `recover` would restore it from this copy, and start clusterd
+                spare_files.remove_both(paths.state / last_config.NAME)
 
     def _hand_back(self, current: ClusterConfig) -> None:
-        place = self.place
+        paths = self.paths
         config = old_config.convert_back(current.text, old_config.ORIGINAL.read_bytes())
-        state = old_cluster.read_state(place)
+        state = old_cluster.read_state(paths)
         old = pmxcfs_database.read_version(pmxcfs_database.PATH)
         if state is not None and old is not None and state.revision > old.version and not self.is_late:
             entries = pmxcfs_database.replace_config(state.ls(recursive=True), state.revision, config)
             pmxcfs_database.write_entries(pmxcfs_database.PATH, state.revision, entries.values())
             self.report(f"gave {len(entries)} files and directories to pmxcfs")
         old_config.write(config)
-        with place.owner_rights():
-            place.config.unlink()
+        with paths.owner_rights():
+            paths.config.unlink()
 
     def report_quorum(self) -> None:
         """Report that the cluster is quorate again, if this run has changed the stack."""
@@ -252,7 +252,7 @@ class HostChangeover(Changeover):
 
     def clear(self) -> None:
         self._new = replace(self._new, cleared=True)
-        progress.write(self.place, self._new)
+        progress.write(self.paths, self._new)
 
     def start_managers(self) -> None:
         for unit in self._new.managers:
@@ -273,4 +273,4 @@ class HostChangeover(Changeover):
     def finish(self) -> None:
         if not self._new.finished:
             self._new = replace(self._new, finished=True)
-            progress.write(self.place, self._new)
+            progress.write(self.paths, self._new)

@@ -38,7 +38,7 @@ def read_credentials(cluster: str) -> DeviceCredentials:
         return corosync_certificates.read_credentials([own, authority], cluster)
 
 
-def try_arbiter(place: NodePaths, config: ClusterConfig, findings: Findings) -> None:
+def try_arbiter(paths: NodePaths, config: ClusterConfig, findings: Findings) -> None:
     """Connect to the arbiter as clusterd will.
 
     A failure is a problem if corosync-qdevice runs, because the cluster would lose a vote. Otherwise it is a warning.
@@ -61,7 +61,7 @@ def try_arbiter(place: NodePaths, config: ClusterConfig, findings: Findings) -> 
             findings.warn(
                 f"{text}; corosync-qdevice is not running either", f"after the import, {_set_up_hint(device)}"
             )
-    _try_heuristics(place, device, findings)
+    _try_heuristics(paths, device, findings)
 
 
 def _describe_repair(config: ClusterConfig, device: DeviceOptions, error: ClientError) -> str:
@@ -78,7 +78,7 @@ def _set_up_hint(device: DeviceOptions) -> str:
     return f"run {command}; add --corosync for a corosync-qnetd"
 
 
-def _try_heuristics(place: NodePaths, device: DeviceOptions, findings: Findings) -> None:
+def _try_heuristics(paths: NodePaths, device: DeviceOptions, findings: Findings) -> None:
     """Warn about commands that fail with the daemon's rights. corosync-qdevice runs them as root."""
     heuristics, nothing = device.heuristics, subprocess.DEVNULL
     for name, command in heuristics.commands if heuristics.mode != "off" else ():
@@ -86,9 +86,9 @@ def _try_heuristics(place: NodePaths, device: DeviceOptions, findings: Findings)
             subprocess.run(
                 shlex.split(command),
                 **dict.fromkeys(("stdin", "stdout", "stderr"), nothing),  # type: ignore[call-overload]
-                user=place.uid,
-                group=place.gid,
-                extra_groups=[] if place.is_default else None,
+                user=paths.uid,
+                group=paths.gid,
+                extra_groups=[] if paths.is_default else None,
                 cwd="/",
                 timeout=heuristics.timeout,
                 check=True,

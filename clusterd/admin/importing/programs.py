@@ -115,18 +115,18 @@ def start(program: Program) -> None:
         raise Failed(f"cannot start {program.command[0]}: {error.strerror}") from None
 
 
-def start_sockets(place: NodePaths) -> None:
+def start_sockets(paths: NodePaths) -> None:
     """Let programs for corosync and pmxcfs connect to clusterd. With systemd, units of the old names do this."""
-    for name in SERVICES if not service.uses_systemd(place) else ():
-        if not detached.is_running(place, f"{replaced_units.PROGRAM}-{name}"):
-            command = [*module_command("clusterd.compat.listener"), name, "--socket", place.socket]
-            detached.start_process(place, f"{replaced_units.PROGRAM}-{name}", command, (0, 0))
+    for name in SERVICES if not service.uses_systemd(paths) else ():
+        if not detached.is_running(paths, f"{replaced_units.PROGRAM}-{name}"):
+            command = [*module_command("clusterd.compat.listener"), name, "--socket", paths.socket]
+            detached.start_process(paths, f"{replaced_units.PROGRAM}-{name}", command, (0, 0))
 
 
-def stop_sockets(place: NodePaths) -> None:
+def stop_sockets(paths: NodePaths) -> None:
     """End the effect of `start_sockets`."""
     for name in SERVICES:
-        detached.stop_process(place, f"{replaced_units.PROGRAM}-{name}")
+        detached.stop_process(paths, f"{replaced_units.PROGRAM}-{name}")
 
 
 def forbid_start(*stopped: Program) -> None:

@@ -34,10 +34,10 @@ class Progress:
     unmanaged: int = 0
 
 
-def read(place: NodePaths) -> Progress | None:
+def read(paths: NodePaths) -> Progress | None:
     """Return the record, or None if this host has never changed its stack. Raises Failed and OSError."""
-    path = place.state / NAME
-    with place.owner_rights():
+    path = paths.state / NAME
+    with paths.owner_rights():
         raw = spare_files.read_intact(path, spare_files.is_json)
         if raw is None and path.exists():
             raise Failed(f"{path} is damaged and has no usable copy", "copy it from another node, or delete it")
@@ -47,13 +47,13 @@ def read(place: NodePaths) -> Progress | None:
     return Progress(**{**fields, "managers": tuple(fields["managers"])})
 
 
-def write(place: NodePaths, progress: Progress) -> None:
+def write(paths: NodePaths, progress: Progress) -> None:
     """Store the record durably. Raises OSError."""
     fields = asdict(progress)
     if progress.finished or not progress.unmanaged:  # version 0.3.0 refuses this field
         del fields["unmanaged"]
-    with place.owner_rights():
-        spare_files.write_both(place.state / NAME, json.dumps(fields).encode())
+    with paths.owner_rights():
+        spare_files.write_both(paths.state / NAME, json.dumps(fields).encode())
 
 
 def describe_incomplete(target: Stack) -> str:

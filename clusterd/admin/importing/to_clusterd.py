@@ -30,27 +30,27 @@ LEAST_DISK = 256 << 20
 """Free bytes that clusterd needs for its files, in addition to three times the size of pmxcfs's database."""
 
 
-def check_host(place: NodePaths, findings: Findings) -> None:
+def check_host(paths: NodePaths, findings: Findings) -> None:
     """Try what an import needs on this host, whatever the configuration is. This includes writing the store."""
     if (programs.is_running(PACEMAKER) or programs.is_running(PMXCFS)) and not replaced_units.is_wanted():
         text = f"{replaced_units.PROGRAM}, which Pacemaker and Proxmox VE need, is not installed on this host"
         findings.refuse(Conflict(text, f"run apt install {replaced_units.PROGRAM}"))
     host_checks.check_own_units(findings)
-    for obstacle in service.find_obstacles(place):
+    for obstacle in service.find_obstacles(paths):
         findings.warn(obstacle)
-    if reason := old_cluster.check_movable(place):
+    if reason := old_cluster.check_movable(paths):
         findings.refuse(Conflict(reason))
-    for directory in (old_config.CONFIG.parent, place.config.parent, Path(place.socket).parent):
+    for directory in (old_config.CONFIG.parent, paths.config.parent, Path(paths.socket).parent):
         host_checks.try_directory(findings, directory)
     database = pmxcfs_database.PATH
     size = database.stat().st_size if database.exists() else 0
-    has_room = host_checks.try_directory(findings, place.state, LEAST_DISK + 3 * size)
+    has_room = host_checks.try_directory(findings, paths.state, LEAST_DISK + 3 * size)
     if database.exists():
         with findings.attempt():
             image = _read_files(b"", findings)
             if has_room:
-                with host_checks.scratch_directory(place.state) as scratch:
-                    new_host.write_store(replace(place, state=scratch), image, 1)
+                with host_checks.scratch_directory(paths.state) as scratch:
+                    new_host.write_store(replace(paths, state=scratch), image, 1)
 
 
 class ToClusterd(HostChangeover):
@@ -60,10 +60,10 @@ class ToClusterd(HostChangeover):
     _identity = b""  # this node's private key
 
     def has_files(self) -> bool:
-        if service.running_pid(self.place) is None:
-            state = old_cluster.read_state(self.place)
+        if service.running_pid(self.paths) is None:
+            state = old_cluster.read_state(self.paths)
             return state is not None and state.revision > 0
-        with Client(self.place.socket, name="clusterctl") as client:
+        with Client(self.paths.socket, name="clusterctl") as client:
             return client.status()["store"]["revision"] > 0
 
     def describe(self) -> None:
@@ -76,22 +76,22 @@ class ToClusterd(HostChangeover):
         super().describe()
 
     def _read_identity(self) -> bytes | None:
-        with self.place.owner_rights():
+        with self.paths.owner_rights():
             try:
-                return authkey.read_identity(self.place.identity) if self.place.identity.exists() else None
+                return authkey.read_identity(self.paths.identity) if self.paths.identity.exists() else None
             except authkey.KeyFileError as error:
                 raise Failed(str(error), "fix the file or move it away") from None
 
     def commit_facts(self) -> None:
         if self._read_identity() is None:
-            self.place.write(self.place.identity, self._identity)
+            self.paths.write(self.paths.identity, self._identity)
 
     def check(self, findings: Findings) -> None:
         super().check(findings)
         if not self.interrupted:
             with findings.attempt():
                 self._check_old_cluster()
-        old_device.try_arbiter(self.place, self.config, findings)
+        old_device.try_arbiter(self.paths, self.config, findings)
 
     def _check_old_cluster(self) -> None:
         if not programs.is_running(COROSYNC):
@@ -122,21 +122,21 @@ class ToClusterd(HostChangeover):
         return {node: found[fact] for node, found in facts.items() if found.get(fact) is not None}
 
     def prepare(self) -> None:
-        place, original = self.place, old_config.CONFIG.read_bytes()
+        paths, original = self.paths, old_config.CONFIG.read_bytes()
         text = old_config.convert(original, self._collect("identity"), self._collect("host"))
-        if kept := old_cluster.quarantine_store(place, "before this host's cluster was imported"):
+        if kept := old_cluster.quarantine_store(paths, "before this host's cluster was imported"):
             self.report(f"old files quarantined; to list them, run clusterctl fs discarded {kept}")
         if self.provides_files():
             image = _read_files(text, findings := Findings())
             if findings.problems:  # a program has written the file after the check
                 raise Failed(findings.problems[0]["text"], f"go back, and then {findings.problems[0]['fix']}")
-            with place.owner_rights():
-                new_host.write_store(place, image, self.config.me)
+            with paths.owner_rights():
+                new_host.write_store(paths, image, self.config.me)
             self.report(f"imported {len(image.entries)} files and directories of pmxcfs")
         old_config.keep_original()
-        place.write(place.authkey, old_config.read_key(old_config.CONFIG))
-        place.write(place.config, text, 0o640)
-        self.report(f"wrote {place.config} and the keys")
+        paths.write(paths.authkey, old_config.read_key(old_config.CONFIG))
+        paths.write(paths.config, text, 0o640)
+        self.report(f"wrote {paths.config} and the keys")
 
     def provides_files(self) -> bool:
         """Return True if this node has the newest files of pmxcfs. clusterd sends them to the other nodes."""
@@ -147,15 +147,15 @@ class ToClusterd(HostChangeover):
 
     def start_stack(self) -> None:
         self.free_ports()
-        was_running = service.running_pid(self.place) is not None
+        was_running = service.running_pid(self.paths) is not None
         if not was_running or not self._new.finished:  # an interrupted run may have started only the daemon
-            started = service.start(self.place)
+            started = service.start(self.paths)
             if not was_running:
                 self.report(f"started clusterd, pid {started.pid}")
-        programs.start_sockets(self.place)
+        programs.start_sockets(self.paths)
 
     def find_missing(self, quorate: bool) -> list[NodeId]:
-        with Client(self.place.socket, name="clusterctl") as client:
+        with Client(self.paths.socket, name="clusterctl") as client:
             status = client.status()
         if quorate and status["quorum"]["quorate"] and status["store"]["writable"]:
             self.report_quorum()
@@ -165,21 +165,21 @@ class ToClusterd(HostChangeover):
 
     def start_managers(self) -> None:
         if self.config.device is not None and not self._new.finished:
-            with Client(self.place.socket, name="clusterctl") as client:
+            with Client(self.paths.socket, name="clusterctl") as client:
                 self.report.warn(old_device.carry_over(client, self.config, self.report))
         if LOCAL_MANAGER.unit in self.managers:  # it reads the files in /etc/pve
-            service.wait_for_companions(self.place)
+            service.wait_for_companions(self.paths)
         super().start_managers()
 
     def finish(self) -> None:
-        with Client(self.place.socket, name="clusterctl") as client:
+        with Client(self.paths.socket, name="clusterctl") as client:
             name = client.status()["node"]["name"]
             renewal.make_node_directories(client, name)
             for reason in certificate_renewal.renew_certificates(client):
                 self.report(f"created {reason}")
             if self.interrupted or self._last is None:
                 audit.log(client, f"{name} was imported from corosync")
-        service.wait_for_companions(self.place)
+        service.wait_for_companions(self.paths)
         super().finish()
 
 

@@ -22,30 +22,30 @@ _ROW = 512
 """Bytes in pmxcfs's database for an entry without its content, at most."""
 
 
-def check_host(place: NodePaths, findings: Findings) -> None:
+def check_host(paths: NodePaths, findings: Findings) -> None:
     """Try what the way back needs on this host, whatever the configuration is."""
     database = pmxcfs_database.PATH
     for program in (COROSYNC, PMXCFS) if database.exists() else (COROSYNC,):
         if not programs.is_installed(program):
             findings.refuse(Conflict(f"{program.process} is not installed on this host", f"install {program.unit}"))
-    for directory in (old_config.CONFIG.parent, place.config.parent, place.state):
+    for directory in (old_config.CONFIG.parent, paths.config.parent, paths.state):
         host_checks.try_directory(findings, directory)
-    if create.cluster_config(place) is None:  # the files have been given to pmxcfs
+    if create.cluster_config(paths) is None:  # the files have been given to pmxcfs
         return
     with findings.attempt():
         pmxcfs_database.read_version(database)
     with findings.attempt():
-        sizes = _read_sizes(place, findings)
+        sizes = _read_sizes(paths, findings)
         if database.exists():
             pmxcfs_database.check_fit(sizes, findings)
             host_checks.try_directory(findings, database.parent, 2 * sum(sizes.values()) + _ROW * len(sizes))
 
 
-def _read_sizes(place: NodePaths, findings: Findings) -> dict[str, int]:
+def _read_sizes(paths: NodePaths, findings: Findings) -> dict[str, int]:
     """Return path -> bytes for all entries in clusterd's tree. Raises Failed if this node cannot provide them."""
     hint = "run clusterctl start, then follow clusterctl status"
-    if service.running_pid(place) is not None:
-        with Client(place.socket, name="clusterctl") as client:
+    if service.running_pid(paths) is not None:
+        with Client(paths.socket, name="clusterctl") as client:
             store = client.status()["store"]
             if (state := store["state"]) in ("damaged", "disk_error"):
                 raise Failed(f"this node's store cannot be read: its state is {state}", "follow clusterctl status")
@@ -56,7 +56,7 @@ def _read_sizes(place: NodePaths, findings: Findings) -> dict[str, int]:
                     findings.warn(f"the size of each file is not checked: {error.message}")
                 return {}
     try:
-        tree = old_cluster.read_state(place)
+        tree = old_cluster.read_state(paths)
     except (DatabaseDamaged, sqlite3.Error, ValueError) as error:
         raise Failed(f"this node's store cannot be read: {error}", hint) from None
     return {entry.path: len(entry.data) for entry in tree.ls(recursive=True)} if tree else {}
@@ -80,7 +80,7 @@ class ToCorosync(HostChangeover):
         with findings.attempt():
             old_config.check_logfile(text)
         self._check_quorum(findings)
-        if create.cluster_config(self.place) is None:
+        if create.cluster_config(self.paths) is None:
             return
         original = old_config.ORIGINAL.read_bytes()
         self._check_nodes(original, findings)
@@ -95,8 +95,8 @@ class ToCorosync(HostChangeover):
         for name in old_config.list_new_rights(self.config.text, original):
             hint = f"if you have set it yourself, add it to {old_config.CONFIG} afterwards"
             findings.warn(f"the new value of {name} is omitted, because it could give others root's rights", hint)
-        if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.place) is not None:
-            with findings.attempt(), Client(self.place.socket, name="clusterctl") as client:
+        if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.paths) is not None:
+            with findings.attempt(), Client(self.paths.socket, name="clusterctl") as client:
                 old_device.check_way_back(client, self.config, text)
 
     def _check_nodes(self, original: bytes, findings: Findings) -> None:

@@ -39,7 +39,7 @@ def service_environment() -> dict[str, str]:
 
 
 def start_process(
-    place: NodePaths, name: str, command: list[str], user_and_group: tuple[int, int], powers: bool = False
+    paths: NodePaths, name: str, command: list[str], user_and_group: tuple[int, int], powers: bool = False
 ) -> subprocess.Popen[bytes]:
     """Run a command as another user.
 
@@ -53,33 +53,33 @@ def start_process(
         given = ["--inh-caps", _CAPABILITIES, "--ambient-caps", _CAPABILITIES] if powers else []
         user = ["--reuid", str(user_and_group[0]), "--regid", str(user_and_group[1]), "--init-groups", *given]
         command = [keep, *user, "--", *command]
-    with place.owner_rights():
-        log = os.open(log_path(place, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
+    with paths.owner_rights():
+        log = os.open(log_path(paths, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
     with os.fdopen(log, "wb") as output:
         process = start_detached(command, stdout=output, stderr=output, env=service_environment(), umask=0o027)
-    _file(place, name).unlink(missing_ok=True)
+    _file(paths, name).unlink(missing_ok=True)
     # A new file never belongs to the daemon's user if root runs this command.
-    run_file = os.open(_file(place, name), os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
+    run_file = os.open(_file(paths, name), os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
     with os.fdopen(run_file, "wb") as file:
         file.write(json.dumps({"pid": process.pid, "start": start_time(process.pid)}).encode())
     return process
 
 
-def log_path(place: NodePaths, name: str) -> Path:
-    return place.state / f"{name}.log"
+def log_path(paths: NodePaths, name: str) -> Path:
+    return paths.state / f"{name}.log"
 
 
-def is_running(place: NodePaths, name: str) -> bool:
+def is_running(paths: NodePaths, name: str) -> bool:
     """Return True if the process that `start_process` started is still running."""
-    return _pid(place, name) is not None
+    return _pid(paths, name) is not None
 
 
-def stop_process(place: NodePaths, name: str) -> None:
+def stop_process(paths: NodePaths, name: str) -> None:
     """Stop the process and wait until it has exited. Do nothing if it is not running. Raises Failed."""
-    pid = _pid(place, name)
+    pid = _pid(paths, name)
     if pid is not None:
-        terminate(pid, name, lambda: _pid(place, name) == pid)
-    _file(place, name).unlink(missing_ok=True)
+        terminate(pid, name, lambda: _pid(paths, name) == pid)
+    _file(paths, name).unlink(missing_ok=True)
 
 
 def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
@@ -106,9 +106,9 @@ def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
         os.close(handle)
 
 
-def _pid(place: NodePaths, name: str) -> int | None:
+def _pid(paths: NodePaths, name: str) -> int | None:
     try:
-        handle = os.open(_file(place, name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+        handle = os.open(_file(paths, name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         with os.fdopen(handle, "rb") as file:
             writer = os.fstat(handle).st_uid
             fields = json.loads(file.read(1000))
@@ -126,5 +126,5 @@ def user_of(pid: int) -> int:
     return int(status.partition("\nUid:")[2].split()[0])
 
 
-def _file(place: NodePaths, name: str) -> Path:
-    return Path(place.socket).parent / f"{name}.run"
+def _file(paths: NodePaths, name: str) -> Path:
+    return Path(paths.socket).parent / f"{name}.run"

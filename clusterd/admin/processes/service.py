@@ -45,9 +45,9 @@ class Started:
     pid: int
 
 
-def uses_systemd(place: NodePaths) -> bool:
+def uses_systemd(paths: NodePaths) -> bool:
     """Return True if systemd manages this node's daemon."""
-    return place.is_default and os.geteuid() == 0 and has_systemd() and _has_unit("clusterd")
+    return paths.is_default and os.geteuid() == 0 and has_systemd() and _has_unit("clusterd")
 
 
 def has_systemd() -> bool:
@@ -55,14 +55,14 @@ def has_systemd() -> bool:
     return Path("/run/systemd/system").is_dir()
 
 
-def start(place: NodePaths) -> Started:
+def start(paths: NodePaths) -> Started:
     """Start all processes of the node that are not yet running, and wait until the daemon replies.
 
     Raises Denied, and Failed with the daemon's output.
     """
-    if place.is_default and os.geteuid() == 0:
+    if paths.is_default and os.geteuid() == 0:
         mount_point.protect(MOUNT)
-    if uses_systemd(place):
+    if uses_systemd(paths):
         if replaced_units.is_wanted():
             replaced_units.replace_units()  # now, because corosync uses the same ports
         done = systemctl("enable", "--now", "clusterd.service")
@@ -71,24 +71,24 @@ def start(place: NodePaths) -> Started:
         # The cluster works without the other processes, and systemd restarts them if they fail.
         _run_companion_jobs("enable", "--now")
         replaced_units.start_enabled()
-        return Started(True, _wait_for_reply(place, lambda: None))
-    place.make_directories()  # a reboot deletes the socket's directory
-    if (pid := running_pid(place)) is None:
-        pid = _start_daemon(place)
-    if place.is_default:
-        _start_companions(place)
+        return Started(True, _wait_for_reply(paths, lambda: None))
+    paths.make_directories()  # a reboot deletes the socket's directory
+    if (pid := running_pid(paths)) is None:
+        pid = _start_daemon(paths)
+    if paths.is_default:
+        _start_companions(paths)
     return Started(False, pid)
 
 
-def restart(place: NodePaths) -> Started:
+def restart(paths: NodePaths) -> Started:
     """Restart all running processes of the node, and wait until the daemon replies. Raises Denied and Failed."""
-    if not uses_systemd(place):
-        stop(place)
-        return start(place)
+    if not uses_systemd(paths):
+        stop(paths)
+        return start(paths)
     done = systemctl("restart", "clusterd.service")
     if done.returncode:
         raise Failed(f"systemd could not restart clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
-    pid = _wait_for_reply(place, lambda: None)
+    pid = _wait_for_reply(paths, lambda: None)
     _run_companion_jobs("try-restart")
     return Started(True, pid)
 
@@ -107,38 +107,38 @@ def _run_companion_jobs(*command: str) -> None:
     )
 
 
-def _start_daemon(place: NodePaths) -> int:
-    log = detached.log_path(place, "clusterd")
-    with place.owner_rights():
+def _start_daemon(paths: NodePaths) -> int:
+    log = detached.log_path(paths, "clusterd")
+    with paths.owner_rights():
         before = log.stat().st_size if log.exists() else 0
-    files = ["--config", str(place.config), "--state", str(place.state), "--socket", place.socket]
+    files = ["--config", str(paths.config), "--state", str(paths.state), "--socket", paths.socket]
     process = detached.start_process(
-        place, "clusterd", [*module_command("clusterd"), *files], (place.uid, place.gid), powers=True
+        paths, "clusterd", [*module_command("clusterd"), *files], (paths.uid, paths.gid), powers=True
     )
 
     def read_exit() -> str | None:
         if process.poll() is None:
             return None
-        with place.owner_rights(), log.open("rb") as file:
+        with paths.owner_rights(), log.open("rb") as file:
             file.seek(before)
             output = file.read(65536).decode("utf-8", "replace").strip()
         return output or f"exit status {process.returncode}"
 
-    return _wait_for_reply(place, read_exit)
+    return _wait_for_reply(paths, read_exit)
 
 
-def _start_companions(place: NodePaths) -> None:
+def _start_companions(paths: NodePaths) -> None:
     """Start the web service and, if this user and this host can mount file systems, the mount at /etc/pve."""
-    if os.geteuid() == 0 and Path("/dev/fuse").exists() and not detached.is_running(place, "clusterd-mount"):
-        command = [*module_command("clusterd.mount"), "--mount", str(MOUNT), "--socket", place.socket]
-        detached.start_process(place, "clusterd-mount", command, (0, 0))
-    if not detached.is_running(place, "clusterd-web"):
+    if os.geteuid() == 0 and Path("/dev/fuse").exists() and not detached.is_running(paths, "clusterd-mount"):
+        command = [*module_command("clusterd.mount"), "--mount", str(MOUNT), "--socket", paths.socket]
+        detached.start_process(paths, "clusterd-mount", command, (0, 0))
+    if not detached.is_running(paths, "clusterd-web"):
         detached.start_process(
-            place, "clusterd-web", [*module_command("clusterd.web"), "--socket", place.socket], _web_user(place)
+            paths, "clusterd-web", [*module_command("clusterd.web"), "--socket", paths.socket], _web_user(paths)
         )
 
 
-def wait_for_companions(place: NodePaths) -> None:
+def wait_for_companions(paths: NodePaths) -> None:
     """Wait until the tree is mounted and hosts can join through this node, because the next command may need this.
 
     Only waits for processes that are running. If one of them fails, the cluster works without it, and its log contains
@@ -149,7 +149,7 @@ def wait_for_companions(place: NodePaths) -> None:
     ready = {"clusterd-mount": lambda: mounting.mounted_type(MOUNT) is not None, "clusterd-web": _accepts_browsers}
     deadline = Deadline(COMPANIONS_TIMEOUT)
     for name, is_ready in ready.items():
-        while detached.is_running(place, name) and not is_ready() and deadline.left:
+        while detached.is_running(paths, name) and not is_ready() and deadline.left:
             deadline.sleep()
 
 
@@ -161,36 +161,36 @@ def _accepts_browsers() -> bool:
     return True
 
 
-def _web_user(place: NodePaths) -> tuple[int, int]:
+def _web_user(paths: NodePaths) -> tuple[int, int]:
     """Return the user and group ids of the web service, or those of the daemon if the web service's user does not
     exist."""
     try:
         user = pwd.getpwnam(WEB_USER)
     except KeyError:
-        return place.uid, place.gid
+        return paths.uid, paths.gid
     return user.pw_uid, user.pw_gid
 
 
-def stop(place: NodePaths, for_good: bool = False) -> None:
+def stop(paths: NodePaths, for_good: bool = False) -> None:
     """Stop all processes of the node. The daemon leaves the ring before it exits. Do nothing if none is running.
 
     for_good: also prevent them from starting at boot.
     Raises Failed.
     """
-    _stop(place, for_good)
-    if for_good and place.is_default:
+    _stop(paths, for_good)
+    if for_good and paths.is_default:
         mount_point.release(MOUNT)
 
 
-def stop_guests(place: NodePaths) -> None:
+def stop_guests(paths: NodePaths) -> None:
     """Shut down this host's virtual machines, if it has any. Their service stops first, or it would restart some."""
-    if uses_systemd(place) and _has_unit("clusterd-guests"):
+    if uses_systemd(paths) and _has_unit("clusterd-guests"):
         for unit in ("clusterd-guests", "clusterd-guest@*", "clusterd-guests-guard"):
             systemctl("stop", f"{unit}.service")
 
 
-def _stop(place: NodePaths, for_good: bool) -> None:
-    if uses_systemd(place):
+def _stop(paths: NodePaths, for_good: bool) -> None:
+    if uses_systemd(paths):
         if for_good:
             replaced_units.restore_units()
         elif replaced := replaced_units.replaced_units():
@@ -205,18 +205,18 @@ def _stop(place: NodePaths, for_good: bool) -> None:
             raise Failed(text, "it exits when that disk responds; check the kernel log")
         return
     for name in reversed(UNITS):
-        detached.stop_process(place, name)
-    _stop_listener(place)
+        detached.stop_process(paths, name)
+    _stop_listener(paths)
 
 
-def _stop_listener(place: NodePaths) -> None:
+def _stop_listener(paths: NodePaths) -> None:
     """Stop a daemon that was started manually, by the daemon's user or by the user who created the socket.
 
     The kernel identifies the process that listens on the socket, because the daemon's own reply could name any process.
     Raises Failed if the process belongs to another user.
     """
     try:
-        socket_file = os.open(place.socket, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+        socket_file = os.open(paths.socket, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
         return
     try:
@@ -226,27 +226,27 @@ def _stop_listener(place: NodePaths) -> None:
     except ConnectionRefusedError:
         return
     except OSError as error:
-        raise Failed(f"cannot connect to {place.socket}: {error.strerror or error}") from None
+        raise Failed(f"cannot connect to {paths.socket}: {error.strerror or error}") from None
     finally:
         os.close(socket_file)
-    if daemon.uid not in (place.uid, creator):
-        text = f"process {daemon.pid}, which listens on {place.socket}, does not belong to the daemon's user"
+    if daemon.uid not in (paths.uid, creator):
+        text = f"process {daemon.pid}, which listens on {paths.socket}, does not belong to the daemon's user"
         raise Failed(text, f"run ps -fp {daemon.pid} to see what it is, then stop it")
     detached.terminate(daemon.pid, "clusterd", lambda: detached.user_of(daemon.pid) == daemon.uid)
 
 
-def running_pid(place: NodePaths) -> int | None:
+def running_pid(paths: NodePaths) -> int | None:
     """Return the daemon's process id, or None if it does not reply."""
     try:
-        return responding_pid(place)
+        return responding_pid(paths)
     except NoDaemon:
         return None
 
 
-def responding_pid(place: NodePaths) -> int | None:
+def responding_pid(paths: NodePaths) -> int | None:
     """Return the daemon's process id, or None if it is not running. Raises NoDaemon if it hangs."""
     try:
-        with Client(place.socket, name="clusterctl") as client:
+        with Client(paths.socket, name="clusterctl") as client:
             return client.status()["node"]["pid"]
     except NoDaemon as error:
         if error.reason == "silent":
@@ -254,9 +254,9 @@ def responding_pid(place: NodePaths) -> int | None:
         return None
 
 
-def process_id(place: NodePaths) -> int | None:
+def process_id(paths: NodePaths) -> int | None:
     """Return the daemon's process id, or None. Under systemd, this also finds a daemon that hangs or is starting."""
-    return (_unit_pid() if uses_systemd(place) else None) or running_pid(place)
+    return (_unit_pid() if uses_systemd(paths) else None) or running_pid(paths)
 
 
 def find_stuck_daemon(state: Path) -> int | None:
@@ -274,9 +274,9 @@ def find_stuck_daemon(state: Path) -> int | None:
     return None
 
 
-def has_stopped_cleanly(place: NodePaths) -> bool:
+def has_stopped_cleanly(paths: NodePaths) -> bool:
     """Return False if systemd had to kill the daemon, or saw it fail, when it last stopped it."""
-    return not uses_systemd(place) or _unit_property("Result") == "success"
+    return not uses_systemd(paths) or _unit_property("Result") == "success"
 
 
 def _unit_pid() -> int | None:
@@ -288,14 +288,14 @@ def _unit_property(name: str) -> str:
     return systemctl("show", f"--property={name}", "--value", "clusterd.service").stdout.strip()
 
 
-def _wait_for_reply(place: NodePaths, read_exit: Callable[[], str | None]) -> int:
+def _wait_for_reply(paths: NodePaths, read_exit: Callable[[], str | None]) -> int:
     """Wait until the daemon replies, and return its process id.
 
     read_exit: returns the daemon's output if it has exited, otherwise None.
     """
     deadline = Deadline(START_TIMEOUT)
     while deadline.left:
-        with contextlib.suppress(ClientError), Client(place.socket, name="clusterctl") as client:
+        with contextlib.suppress(ClientError), Client(paths.socket, name="clusterctl") as client:
             return client.status()["node"]["pid"]
         if (output := read_exit()) is not None:
             raise Failed(f"clusterd could not start: {output}")
@@ -303,20 +303,20 @@ def _wait_for_reply(place: NodePaths, read_exit: Callable[[], str | None]) -> in
     raise Failed(f"clusterd did not reply within {START_TIMEOUT:.0f} s of being started", "see its log")
 
 
-def find_obstacles(place: NodePaths) -> list[str]:
+def find_obstacles(paths: NodePaths) -> list[str]:
     """Return a warning for each service that cannot work on this host. Call this before `start`."""
-    return [text for text in (_check_mount_point(place), _check_web_port(place)) if text]
+    return [text for text in (_check_mount_point(paths), _check_web_port(paths)) if text]
 
 
-def _check_mount_point(place: NodePaths) -> str | None:
-    if not place.is_default or not mount_point.has_own_files(MOUNT):
+def _check_mount_point(paths: NodePaths) -> str | None:
+    if not paths.is_default or not mount_point.has_own_files(MOUNT):
         return None
     text = f"{MOUNT} contains local files, so the cluster's files cannot be mounted there"
     return f"{text}; move them elsewhere, then run clusterctl start"
 
 
-def _check_web_port(place: NodePaths) -> str | None:
-    if not place.is_default or detached.is_running(place, "clusterd-web"):
+def _check_web_port(paths: NodePaths) -> str | None:
+    if not paths.is_default or detached.is_running(paths, "clusterd-web"):
         return None
     if has_systemd() and systemctl("is-active", "--quiet", "clusterd-web.service").returncode == 0:
         return None

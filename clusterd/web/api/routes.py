@@ -136,13 +136,13 @@ async def _call(request: Request, cluster: Gateway, target: Target, body: Body) 
 
 def _find(path: str, request: Request) -> Target:
     """Return the operation for a request. Raises Refusal if there is none."""
-    place = path.removeprefix(BASE)
-    first, _, rest = place[1:].partition("/")
-    methods, fixed = _EXACT.get(place, {}), {}
+    relative = path.removeprefix(BASE)
+    first, _, rest = relative[1:].partition("/")
+    methods, fixed = _EXACT.get(relative, {}), {}
     if not methods and first in _VARIABLE and (rest or first == "files"):
         argument, methods = _VARIABLE[first]
         fixed = {argument: rest}
-    if not methods or place == path:
+    if not methods or relative == path:
         raise no_such_path(path)
     _allow(request, list(methods))
     operation = methods["GET" if request.method == "HEAD" else request.method]

@@ -158,8 +158,8 @@ class SetupPages:
             return RedirectResponse("/progress", 303)
         host = request.url.hostname or ""
         once = {"once": self._result["once"], "next": "/nodes"} if self._result["once"] else {}
-        place = f"https://{format_address((host, proxmox.web_port()))}"
-        response = RedirectResponse(f"{place}/login?{urlencode(once)}" if once else f"{place}/", 303)
+        origin = f"https://{format_address((host, proxmox.web_port()))}"
+        response = RedirectResponse(f"{origin}/login?{urlencode(once)}" if once else f"{origin}/", 303)
         self._link.close(response)
         self._finish()
         return response

@@ -23,7 +23,7 @@ from clusterd.paths import CONFIGURATION
 from clusterd.web.file_text import data_of, ending_of, text_of
 from clusterd.web.requests import MAX_REPEATED
 from clusterd.web.saving import Attempt, Draft, save
-from clusterd.web.tree_paths import describe_place, fs_command, normal_path, tree_path
+from clusterd.web.tree_paths import describe_path, fs_command, normal_path, tree_path
 from clusterd.web.uploads import Upload, body_limit, read_upload
 
 _LARGE_FORMS = 4
@@ -129,11 +129,11 @@ def _form(request: Request, draft: Draft, ending: str, attempt: Attempt | None =
     new = "new" in request.query_params
     text = text_of(draft.data)
     editable = text is not None and ending_of(text) is not None
-    place = tree_path(request)
+    path = tree_path(request)
     return {
-        **describe_place(place),
+        **describe_path(path),
         "new": new,
-        "name": draft.path.removeprefix(f"{place}/") if new and attempt else "",
+        "name": draft.path.removeprefix(f"{path}/") if new and attempt else "",
         "draft": draft,
         "text": text if editable else None,
         "data": "" if editable or attempt is None else base64.b64encode(draft.data).decode(),

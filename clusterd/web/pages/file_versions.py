@@ -12,7 +12,7 @@ from clusterd.control.responses.status import Status
 from clusterd.web.commands import Commands
 from clusterd.web.pages.change import caller_of
 from clusterd.web.requests import while_connected
-from clusterd.web.tree_paths import describe_place, fs_command, is_secret, tree_path
+from clusterd.web.tree_paths import describe_path, fs_command, is_secret, tree_path
 from clusterd.web.worker.messages import Order
 
 _CHANGES = 1000
@@ -36,7 +36,7 @@ class FileVersions:
             comparing = self._commands.run(await caller_of(request, cluster), order)
             difference = await while_connected(request, comparing)
         return {
-            **describe_place(path),
+            **describe_path(path),
             "since": int(since),
             "difference": difference,
             "command": fs_command("diff", path, options=("--revision", since)),

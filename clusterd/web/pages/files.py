@@ -17,14 +17,14 @@ from clusterd.control.responses.files import PastChange
 from clusterd.control.responses.status import Status
 from clusterd.web.file_response import file_response
 from clusterd.web.file_text import text_of
-from clusterd.web.tree_paths import describe_place, fs_command, is_secret, tree_path
+from clusterd.web.tree_paths import describe_path, fs_command, is_secret, tree_path
 
 CHANGES = 20
 
 
 async def load(request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any] | Response:
     path = tree_path(request)
-    frame = {**describe_place(path), "entries": None, "more": False, "text": None, "file": None, "gone": None}
+    frame = {**describe_path(path), "entries": None, "more": False, "text": None, "file": None, "gone": None}
     try:
         entry = await cluster.stat(path) if path else None
     except NotFound:

@@ -17,7 +17,7 @@ from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.web.differences import compare
 from clusterd.web.file_text import text_of
-from clusterd.web.tree_paths import describe_place, fs_command, is_secret, tree_path
+from clusterd.web.tree_paths import describe_path, fs_command, is_secret, tree_path
 
 SHOWN = 1000
 """Maximum number of files in the list."""
@@ -26,7 +26,7 @@ SHOWN = 1000
 async def load(request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
     path, ident = tree_path(request), request.query_params["quarantine"]
     frame = {
-        **describe_place(path),
+        **describe_path(path),
         "ident": ident,
         "items": None,
         "entries": None,

@@ -46,10 +46,10 @@ class Host:
     host = "10.0.0.1"
 
     def __init__(self, folder: Path) -> None:
-        self.place = NodePaths(folder / "etc/corosync.conf", folder / "state", str(folder / "socket"))
-        self.place.make_directories()
+        self.paths = NodePaths(folder / "etc/corosync.conf", folder / "state", str(folder / "socket"))
+        self.paths.make_directories()
         for name, data in OLD_FILES.items():
-            self.place.config.with_name(name).write_bytes(data)
+            self.paths.config.with_name(name).write_bytes(data)
         self.now = 0.0
         self.daemon: bytes | None = ALONE  # the configuration that the running daemon has started with
         self.guardian: Callable[[], object] | None = None
@@ -70,7 +70,7 @@ class Host:
 
     def attempt(self, links: Any = None, **options: Any) -> JoinAttempt:
         request = JoinRequest("n3", links or {}, "secret", **options)
-        attempt = JoinAttempt(self.place, FileSwap(self.place), self, request, lambda _: None)  # type: ignore[arg-type]
+        attempt = JoinAttempt(self.paths, FileSwap(self.paths), self, request, lambda _: None)  # type: ignore[arg-type]
         attempt.contact_member()
         return attempt
 
@@ -81,7 +81,7 @@ class Host:
     @property
     def files(self) -> dict[str, bytes]:
         """All files in the configuration's directory, including those that were moved aside."""
-        folder = self.place.config.parent
+        folder = self.paths.config.parent
         return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
     @property
@@ -136,7 +136,7 @@ class Host:
     responding_pid = running_pid
 
     def start(self, _: NodePaths) -> Started:
-        self.daemon = self.daemon or self.place.config.read_bytes()
+        self.daemon = self.daemon or self.paths.config.read_bytes()
         return Started(systemd=False, pid=7)
 
     def stop(self, _: NodePaths) -> None:
@@ -213,7 +213,7 @@ def test_force_overrides_only_the_problems_that_allow_it(host: Host, force: bool
 
 
 def test_a_store_that_cannot_be_quarantined_prevents_even_a_forced_join(host: Host):
-    (host.place.state / "store").symlink_to("another disk")
+    (host.paths.state / "store").symlink_to("another disk")
     assert len(host.attempt(force=True).check(()).problems) == 1
 
 
@@ -265,13 +265,13 @@ def test_a_printed_address_leads_to_the_member(address: str, port: int):
 def test_a_joined_host_runs_with_the_clusters_files_and_has_a_vote(host: Host):
     host.join()
     assert (host.daemon, host.votes, host.files["authkey"]) == (ADMITTED.encode(), 1, CLUSTER_KEY)
-    assert host.files.keys() == OLD_FILES.keys() and not FileSwap(host.place).pending
+    assert host.files.keys() == OLD_FILES.keys() and not FileSwap(host.paths).pending
     assert host.guardian is None and host.removed == [f"{JOINING_FOLDER}/n3"]
 
 
 def test_the_private_key_stays_on_the_host_and_other_users_can_read_no_file(host: Host):
     host.join()
-    private, place = host.files["identity.key"], host.place
+    private, place = host.files["identity.key"], host.paths
     assert host.sent["/join"]["identity"] == authkey.public_half(private).hex() and private.hex() not in str(host.sent)
     modes = [stat.S_IMODE(path.stat().st_mode) for path in (place.identity, place.authkey, place.config)]
     assert modes == [0o600, 0o600, 0o640]
@@ -378,7 +378,7 @@ def test_a_host_whose_vote_was_granted_without_a_reply_keeps_the_clusters_files(
     host.failures = {"vote": [OutcomeUnknown("no reply")], "/join/back": [Failed("the ring is changing")]}
     host.replies["/join/back"] = {"stays": True}
     host.join()
-    assert (host.daemon, host.files["authkey"]) == (ADMITTED.encode(), CLUSTER_KEY) and not FileSwap(host.place).pending
+    assert (host.daemon, host.files["authkey"]) == (ADMITTED.encode(), CLUSTER_KEY) and not FileSwap(host.paths).pending
 
 
 @pytest.mark.parametrize("errors", [[], [Denied("another certificate")], [Failed("unreachable")] * 1000], ids=len)
@@ -395,4 +395,4 @@ def test_a_vote_in_the_hosts_own_configuration_decides_if_the_member_cannot(host
     host.replies["/join"]["config"] = ADMITTED.replace("quorum_votes: 0", "quorum_votes: 1")
     host.failures["vote"], host.replies["/join/back"] = [OutcomeUnknown("no reply")], {"stays": None}
     host.join()
-    assert host.files["authkey"] == CLUSTER_KEY and not FileSwap(host.place).pending
+    assert host.files["authkey"] == CLUSTER_KEY and not FileSwap(host.paths).pending

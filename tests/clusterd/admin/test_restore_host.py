@@ -42,9 +42,9 @@ class Host:
     """
 
     def __init__(self, folder: Path) -> None:
-        self.place = NodePaths(folder / "etc" / "corosync.conf", folder / "state", str(folder / "socket"))
-        self.place.make_directories()
-        for path in (self.place.config, self.place.authkey, self.place.identity):
+        self.paths = NodePaths(folder / "etc" / "corosync.conf", folder / "state", str(folder / "socket"))
+        self.paths.make_directories()
+        for path in (self.paths.config, self.paths.authkey, self.paths.identity):
             path.write_bytes(b"old")
         self.daemon: bytes | None = b"old"
         self.clean_up: Callable[[], object] | None = None
@@ -52,21 +52,21 @@ class Host:
 
     def restore(self, backup: Backup = BACKUP) -> None:
         planned = new_host.plan_host(backup, "two", {})
-        new_host.restore_host(self.place, FileSwap(self.place), backup, planned, lambda _step: None)
+        new_host.restore_host(self.paths, FileSwap(self.paths), backup, planned, lambda _step: None)
 
     def state(self) -> tuple[bytes | None, dict[Path, bytes]]:
         """Return the daemon's configuration and the content of all files."""
-        paths = self.place.state.parent.rglob("*")
+        paths = self.paths.state.parent.rglob("*")
         return self.daemon, {path: path.read_bytes() for path in paths if path.is_file()}
 
     def store(self) -> StoreImage:
-        generation, _, image = open_store(self.place.state / "store")
+        generation, _, image = open_store(self.paths.state / "store")
         assert generation is not None
         generation.close()
         return image
 
     def start(self, *_arguments: object) -> None:
-        self.daemon = self.daemon or self.place.config.read_bytes()
+        self.daemon = self.daemon or self.paths.config.read_bytes()
 
     def stop(self, _place: NodePaths) -> None:
         self.daemon = None
@@ -113,7 +113,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
 def test_the_restored_node_runs_with_new_private_keys(host: Host) -> None:
     """Nodes of the lost cluster cannot interfere. Nothing is left that would roll the restore back later."""
     host.restore()
-    place, config = host.place, host.place.config.read_bytes()
+    place, config = host.paths, host.paths.config.read_bytes()
     assert host.daemon == config
     assert authkey.public_half(authkey.read_identity(place.identity)).hex().encode() in config
     assert len(place.authkey.read_bytes()) == authkey.NEW_KEY
@@ -128,7 +128,7 @@ def test_each_restore_starts_another_history_and_keeps_the_previous_store(host: 
     first = host.store()
     host.restore()
     assert host.store().lineage.epochs[0].ring_id != first.lineage.epochs[0].ring_id
-    assert len([*host.place.state.rglob("tree.db")]) == 2
+    assert len([*host.paths.state.rglob("tree.db")]) == 2
 
 
 def test_the_restored_store_needs_no_other_node(host: Host) -> None:
@@ -172,7 +172,7 @@ def test_the_configuration_gives_no_rights_on_the_host(host: Host) -> None:
     hostile += b"uidgid {\ngid: evil\n}\nweb {\nterminal: on\n}\nlogging {\nlogfile: /evil\ndebug: on\n}\n"
     backup = replace(BACKUP, config=hostile)
     host.restore(backup)
-    config = host.place.config.read_text()
+    config = host.paths.config.read_text()
     assert [word in config for word in ("evil", "terminal", "token: 3000", "debug: on")] == [False, False, True, True]
     assert {"uidgid.gid: evil", "totem.keyfile: /evil"} < {*new_host.plan_host(backup, "two", {}).omitted}
 
@@ -208,11 +208,11 @@ def test_the_check_finds_a_busy_port_and_a_full_disk(host: Host, monkeypatch: py
         backup = replace(BACKUP, config=CONFIG.replace(b"5500", b"%d" % other.getsockname()[1]))
         planned = new_host.plan_host(backup, "one", {1: LinkAddress("127.0.0.1")})
         with pytest.raises(Conflict, match="another program is using UDP port"):
-            new_host.check_restore(host.place, backup, planned)
-    new_host.check_restore(host.place, backup, planned)
+            new_host.check_restore(host.paths, backup, planned)
+    new_host.check_restore(host.paths, backup, planned)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 20))
     with pytest.raises(Failed, match="has 1 MiB free"):
-        new_host.check_restore(host.place, backup, planned)
+        new_host.check_restore(host.paths, backup, planned)
 
 
 def test_a_hanging_disk_is_found_before_the_daemon_stops(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -61,7 +61,7 @@ class OldHost:
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.folder, self.running = folder, {"corosync"}
-        self.place = NodePaths(folder / "etc/corosync.conf", folder / "state", str(folder / "run/socket"))
+        self.paths = NodePaths(folder / "etc/corosync.conf", folder / "state", str(folder / "run/socket"))
         for name in ("CONFIG", "ORIGINAL", "AUTHKEY"):
             monkeypatch.setattr(old_config, name, folder / name)
         monkeypatch.setattr(pmxcfs_database, "PATH", folder / "config.db")

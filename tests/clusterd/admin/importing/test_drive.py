@@ -65,19 +65,19 @@ def configure(old: bytes, new: bytes) -> None:
 
 
 def prepare(host: OldHost, target: Stack = "clusterd", *without: str) -> tuple[Findings, HostChangeover]:
-    prepared = drive.prepare(host.place, target, without, findings := Findings(), Steps())
+    prepared = drive.prepare(host.paths, target, without, findings := Findings(), Steps())
     return findings, prepared[0] if prepared else None  # type: ignore[return-value]
 
 
 def pretend_import(host: OldHost, size: int = 3) -> None:
     """Leave the files of a finished import, with a file of this size in the store."""
-    host.place.make_directories()
+    host.paths.make_directories()
     old_config.keep_original()
-    host.place.config.write_bytes(old_config.convert(old_config.CONFIG.read_bytes(), KEYS, {}))
+    host.paths.config.write_bytes(old_config.convert(old_config.CONFIG.read_bytes(), KEYS, {}))
     entry = make_entry("large", FILE, bytes(size), revision=5, created=5, mtime=0, writer=1)
-    new_host.write_store(host.place, StateImage(1, 5, entries={"large": entry}), 1)
+    new_host.write_store(host.paths, StateImage(1, 5, entries={"large": entry}), 1)
     pmxcfs_database.write_entries(pmxcfs_database.PATH, 2, [FILE_OF_PMXCFS])
-    progress.write(host.place, progress.Progress("clusterd", cleared=True, finished=True))
+    progress.write(host.paths, progress.Progress("clusterd", cleared=True, finished=True))
 
 
 @pytest.mark.parametrize("target", ["clusterd", "corosync"])
@@ -98,13 +98,13 @@ def damage_row() -> None:
 
 
 def link_store(host: OldHost) -> None:
-    host.place.state.mkdir()
-    (host.place.state / "store").symlink_to("/")
+    host.paths.state.mkdir()
+    (host.paths.state / "store").symlink_to("/")
 
 
 def damage_identity(host: OldHost) -> None:
-    host.place.make_directories()
-    host.place.write(host.place.identity, b"short")
+    host.paths.make_directories()
+    host.paths.write(host.paths.identity, b"short")
 
 
 def run_device(host: OldHost) -> None:
@@ -118,7 +118,7 @@ def run_device(host: OldHost) -> None:
         (lambda host: configure(b"hp2", "büro".encode()), "CONFIG:20: name must be a host name"),
         (lambda host: configure(b"version: 2", b"version: 2\nkeyfile: /none/key"), "/none/key does not exist"),
         (lambda host: configure(b"127.0.0.1", b"192.0.2.1"), "CONFIG:14: this host does not have 192.0.2.1"),
-        (lambda host: Path(host.place.socket).parent.touch(), "cannot write in"),
+        (lambda host: Path(host.paths.socket).parent.touch(), "cannot write in"),
         (lambda host: damage_row(), "inode 2 has no directory"),
         (lambda host: pmxcfs_database.PATH.write_bytes(b"x" * 4096), "not a database"),
         (link_store, "store is a link"),
@@ -245,14 +245,14 @@ def test_pacemaker_does_not_wait_for_a_node_without_it(host: OldHost, monkeypatc
 
 
 def add_logfile(host: OldHost) -> None:
-    for path in (host.place.config, old_config.ORIGINAL):  # a path that is new since the import would be omitted
+    for path in (host.paths.config, old_config.ORIGINAL):  # a path that is new since the import would be omitted
         with path.open("ab") as file:
             file.write(b"logging {\nto_logfile: yes\nlogfile: /none/corosync.log\n}\n")
 
 
 def add_node(host: OldHost) -> None:
     node = b"nodelist {\nnode {\nname: hp3\nnodeid: 3\nring0_addr: 127.0.0.3\nidentity: %s\n}" % (b"3" * 64)
-    host.place.config.write_bytes(host.place.config.read_bytes().replace(b"nodelist {", node).replace(b"two_", b"#"))
+    host.paths.config.write_bytes(host.paths.config.read_bytes().replace(b"nodelist {", node).replace(b"two_", b"#"))
 
 
 @pytest.mark.parametrize(
@@ -260,7 +260,7 @@ def add_node(host: OldHost) -> None:
     [
         ((1 << 20) + 1, lambda host: None, "run clusterctl fs rm large"),
         (3, lambda host: pmxcfs_database.PATH.write_bytes(b"x" * 4096), "not a database"),
-        (3, lambda host: next(host.place.state.rglob("tree.db")).write_bytes(b"x" * 4096), "store cannot be read"),
+        (3, lambda host: next(host.paths.state.rglob("tree.db")).write_bytes(b"x" * 4096), "store cannot be read"),
         (3, add_logfile, "does not start without /none"),
         (3, add_node, "run clusterctl leave on hp3"),
     ],
@@ -282,7 +282,7 @@ def test_a_node_that_was_killed_after_its_first_report_can_go_back(host: OldHost
     """The others have begun, and wait for it in either direction."""
     with pytest.raises(Conflict, match="was not imported"):
         prepare(host, "corosync")
-    host.place.make_directories()
+    host.paths.make_directories()
     prepare(host)[1].commit_facts()
     findings, changeover = prepare(host, "corosync")
     assert not findings.problems and changeover.read_old_config() == old_config.CONFIG.read_bytes()
@@ -290,8 +290,8 @@ def test_a_node_that_was_killed_after_its_first_report_can_go_back(host: OldHost
 
 def test_a_dry_run_does_not_continue_an_interrupted_import(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_import(host)
-    progress.write(host.place, progress.Progress("clusterd", cleared=True))
-    monkeypatch.setattr("clusterd.state.node_paths.node_paths", lambda *arguments: host.place)
+    progress.write(host.paths, progress.Progress("clusterd", cleared=True))
+    monkeypatch.setattr("clusterd.state.node_paths.node_paths", lambda *arguments: host.paths)
     monkeypatch.setattr(drive, "run", lambda *arguments: pytest.fail("it continued"))
     assert main(["import", "--dry-run"]) == 0
 
@@ -305,17 +305,17 @@ def test_the_way_back_needs_no_readable_tree(host: OldHost, monkeypatch: pytest.
     client.ls.side_effect = Failed("this node has no store yet")
     monkeypatch.setattr(service, "running_pid", lambda place: 0)
     monkeypatch.setattr(to_corosync, "Client", lambda *words, **options: contextlib.nullcontext(client))
-    to_corosync.check_host(host.place, findings := Findings())
+    to_corosync.check_host(host.paths, findings := Findings())
     assert (findings.problems, len(findings.warnings)) == ([], bool(revision))
 
 
 def stopped_node(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> StoppedNode:
     """Return an imported node whose daemon has run."""
     pretend_import(host)
-    config = create.cluster_config(host.place)
+    config = create.cluster_config(host.paths)
     assert config is not None
-    (host.place.state / last_config.NAME).write_bytes(append_checksum(last_config.encode(config)))
-    monkeypatch.setattr("clusterd.admin.stopped_node.node_paths", lambda *arguments: host.place)
+    (host.paths.state / last_config.NAME).write_bytes(append_checksum(last_config.encode(config)))
+    monkeypatch.setattr("clusterd.admin.stopped_node.node_paths", lambda *arguments: host.paths)
     return StoppedNode()
 
 
@@ -340,14 +340,14 @@ def test_only_a_lost_configuration_is_recovered(
     host: OldHost, monkeypatch: pytest.MonkeyPatch, record: progress.Progress, hint: str
 ) -> None:
     node = stopped_node(host, monkeypatch)
-    host.place.config.unlink()
-    progress.write(host.place, record)
+    host.paths.config.unlink()
+    progress.write(host.paths, record)
     assert hint in node.hint() and bool(node.find_damage()) == ("recover" in hint)
 
 
 def test_a_cluster_created_after_the_way_back_was_not_imported(host: OldHost) -> None:
     pretend_import(host)
-    progress.write(host.place, progress.Progress("corosync", cleared=True, finished=True))
+    progress.write(host.paths, progress.Progress("corosync", cleared=True, finished=True))
     with pytest.raises(Conflict, match="was not imported"):
         prepare(host, "corosync")
 
@@ -356,7 +356,7 @@ def test_a_cluster_created_after_the_way_back_was_not_imported(host: OldHost) ->
 def test_a_missing_node_is_named_and_not_awaited_forever(
     host: OldHost, monkeypatch: pytest.MonkeyPatch, begun: bool, error: type[ClientError]
 ) -> None:
-    host.place.make_directories()
+    host.paths.make_directories()
     changeover, announced = prepare(host)[1], list[drive.Waiting]()
     if begun:
         changeover.begin()
@@ -409,7 +409,7 @@ def test_only_an_operator_gives_a_key_to_a_cluster_without_one(
 ) -> None:
     old_config.AUTHKEY.unlink()
     configure(b"crypto_hash: none", b"crypto_hash: " + crypto)
-    drive.prepare(host.place, "clusterd", (), findings := Findings(), Steps(), can_ask)
+    drive.prepare(host.paths, "clusterd", (), findings := Findings(), Steps(), can_ask)
     assert problem in describe(findings) and bool(findings.problems) == bool(problem)
     assert not old_config.AUTHKEY.exists()
 
