@@ -126,31 +126,21 @@ def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str]) -> dict
     nodes: number of nodes in the cluster, None if unknown.
     own:   link -> this host's address.
     """
-    found = findings.judge_network(rows, nodes, own, interfaces.list_addresses())
-    return describe_network(rows, found)
+    return describe_network(rows, findings.judge_network(rows, nodes, own, interfaces.list_addresses()))
 
 
 def describe_network(rows: list[ProbeRow], problems: list[findings.LinkProblem]) -> dict[str, Any]:
     """Return the answer of `link check --json`. Its findings include the links that have no problem."""
     listed: list[dict[str, Any]] = []
     for link, paths in (*findings.group_by_link(rows).items(), (None, [])):
-        found = [
-            (
-                "bad" if one["severity"] == "error" else "usable",
-                link,
-                one["nodes"],
-                one["text"],
-                one["fix"] or "",
-                one["command"],
-            )
-            for one in problems
-            if one["link"] == link
-        ]
+        found = [one for one in problems if one["link"] == link]
+        for one in found:
+            level = "bad" if one["severity"] == "error" else "usable"
+            words = {"message": one["text"], "advice": one["fix"] or "", "command": one["command"]}
+            listed.append({"level": level, "link": link, "nodes": one["nodes"], **words})
         if paths and not found:
-            found = [("good", link, [row["name"] for row in paths], f"{findings.describe_good_link(paths)}.", "", "")]
-        listed += [
-            dict(zip(("level", "link", "nodes", "message", "advice", "command"), one, strict=True)) for one in found
-        ]
+            words = {"message": f"{findings.describe_good_link(paths)}.", "advice": "", "command": ""}
+            listed.append({"level": "good", "link": link, "nodes": [row["name"] for row in paths], **words})
     fit = "bad" if any(one["severity"] == "error" for one in problems) else "usable" if problems else "good"
     return {"fit": fit, "findings": listed, "probes": rows}
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from clusterd.admin.network_check import describe_network
+from clusterd.admin.new_node import _report_network
+from clusterd.client import Failed
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.netcheck.findings import judge_network, list_hosts
 from clusterd.text import format_milliseconds
@@ -144,3 +147,13 @@ def test_durations_have_two_digits():
         "1500 ms",
         "0 ms",
     ]
+
+
+def test_a_join_reports_good_links_and_refuses_a_bad_one_unless_forced():
+    good, bad, report = [row("n2", 0), row("n2", 1)], [row("n2", 0), row("n2", 1, loss_back=0.3)], Mock()
+    _report_network(good, judge_network(good, 2, {}, []), False, report)
+    with pytest.raises(Failed, match=r"^Link 1 to n2 loses 30 % of the packets on the way back\. Check cables"):
+        _report_network(bad, judge_network(bad, 2, {}, []), False, report)
+    _report_network(bad, judge_network(bad, 2, {}, []), True, report)
+    report.assert_called_once_with("; ".join(f"Link {n} is good: latency 0.2 ms, no packet loss" for n in (0, 1)))
+    report.warn.assert_called_once()
