@@ -155,7 +155,7 @@ COMMANDS: dict[str, str | Group] = {
     ),
     "update": Group("Update the nodes, one after the other.", {"status": ".status.update:status"}),
     "explain": Group(
-        "Predict the effects of failures.", {"quorum": ".explain.quorum:run", "failover": ".explain.failover:run"}
+        "Predict the effects of failures.", {"quorum": ".explain:quorum", "failover": ".explain:failover"}
     ),
     "compat": Group("Run programs for corosync and pmxcfs.", {"status": ".status.compat:status"}),
     "qnetd": Group("Show the arbiter that runs on this host.", {"status": ".status.arbiter:status"}),

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from clusterd.admin.quorum_report import QuorumReport
-from clusterd.cli.explain import quorum as command
+from clusterd.cli.explain import quorum_text
 from clusterd.cli.render import to_text
 from quorum.options import QuorumOptions
 from tests.clusterd.cli.conftest import Ctl
@@ -31,7 +31,7 @@ def explained(chosen: QuorumOptions, *rings: tuple[int, ...]) -> QuorumReport:
 
 def text_of(told: QuorumReport, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setenv("COLUMNS", "80")
-    return to_text(command.text(told))
+    return to_text(quorum_text(told))
 
 
 def test_three_nodes_survive_one_failure(ctl: Ctl):

@@ -1,9 +1,10 @@
-"""`explain quorum`: shows which nodes can fail, one or two at a time, as predicted by quorum/what_if.py."""
+"""`explain quorum` and `explain failover`: predict quorum and failover after failures."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from clusterd.admin.failover_report import FailoverReport, explain_failover
 from clusterd.admin.quorum_report import QuorumReport, explain_quorum
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
@@ -13,7 +14,7 @@ if TYPE_CHECKING:
 
 
 @command
-def run(ui: Terminal) -> None:
+def quorum(ui: Terminal) -> None:
     """Show whether quorum survives the loss of one or two nodes.
 
     The prediction is based on the current votes, active options and online nodes. Exits 0 even without quorum; in
@@ -21,10 +22,10 @@ def run(ui: Terminal) -> None:
     """
     with ui.client() as client:
         report = explain_quorum(client)
-    ui.print_answer(report.answer(), lambda: text(report))
+    ui.print_answer(report.answer(), lambda: quorum_text(report))
 
 
-def text(report: QuorumReport) -> RenderableType:
+def quorum_text(report: QuorumReport) -> RenderableType:
     from rich.console import Group
     from rich.text import Text
 
@@ -47,3 +48,39 @@ def text(report: QuorumReport) -> RenderableType:
         if lines:
             parts += [Text(f"\n{title}", "bold"), render.bullet_list(lines)]
     return Group(*parts)
+
+
+@command
+def failover(ui: Terminal) -> None:
+    """Show how fast a failed node or link is detected.
+
+    Lists the active timeouts and the corosync.conf keys that set them.
+    """
+    with ui.client() as client:
+        report = explain_failover(client)
+    ui.print_answer(report.answer(), lambda: failover_text(report))
+
+
+def failover_text(report: FailoverReport) -> RenderableType:
+    from rich.console import Group
+    from rich.text import Text
+
+    from clusterd.cli import render
+
+    lease = report.lease()
+    return Group(
+        render.timeouts(
+            "When a node fails",
+            [(t.meaning, t.seconds, report.setting(t)) for t in report.timeouts()],
+        ),
+        Text("\nWhen a link fails", "bold"),
+        render.bullet_list(report.link_lines()),
+        Text("\nWhen a node loses its connection or its process is paused", "bold"),
+        render.bullet_list(
+            [
+                f"a pause of up to {report.pause:.2f} s has no effect",
+                f"after {lease.seconds:.2f} s, the node loses quorum, before the others continue without it",
+                "it rejoins automatically once it is running and reachable again",
+            ]
+        ),
+    )

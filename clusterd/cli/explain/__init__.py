@@ -1,1 +1,0 @@
-"""`clusterctl explain`: predicts quorum and failover after failures."""
