@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from cfs.tree import permissions
 from cfs.tree.permissions import Caller
+from clusterd.host import kernel
 from transport.core import Log
 
 if TYPE_CHECKING:
@@ -30,9 +31,7 @@ WEB_USER = "clusterd-web"
 """The name of the web service's user."""
 CHECK_INTERVAL = 2.0
 """Seconds between two checks of a session that has an open stream, a pending request or a terminal."""
-SO_PEERGROUPS = 59  # from linux/socket.h, missing in the socket module
 _UCRED = struct.Struct("iII")
-_MAX_GROUPS = 65536  # NGROUPS_MAX
 
 
 Role = Literal["viewer", "admin"]
@@ -95,21 +94,7 @@ class Peer:
 def peer_of(sock: socket.socket) -> Peer:
     """Return the credentials of the process at the other end of a socket. Raises OSError if it has disconnected."""
     pid, uid, gid = _UCRED.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
-    return Peer(pid, uid, gid, _groups(sock))
-
-
-def _groups(sock: socket.socket) -> frozenset[int]:
-    """Return the supplementary groups, or an empty set if the kernel does not report them (Linux before 4.13)."""
-    size = 64
-    while True:
-        try:
-            data = sock.getsockopt(socket.SOL_SOCKET, SO_PEERGROUPS, size * 4)
-        except OSError:  # ERANGE: more groups than fit
-            size *= 16
-            if size > _MAX_GROUPS:
-                return frozenset()
-            continue
-        return frozenset(struct.unpack(f"{len(data) // 4}I", data))
+    return Peer(pid, uid, gid, kernel.read_peer_groups(sock.fileno()))
 
 
 @dataclass(frozen=True, slots=True)

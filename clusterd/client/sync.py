@@ -429,7 +429,7 @@ class Client(Calls):
         """Return the secret of a one-time link, with which one browser can log in on this node as administrator."""
         return cast("cluster.WebLink", self._query("web_link"))
 
-    # status values, the cluster log and metrics: kept in memory only, and available without quorum
+    # status values, the cluster log and metrics: outside the tree, and available without quorum
 
     def set_value(self, key: str, data: bytes, *, timeout: float = WRITE_TIMEOUT) -> responses.ValueSet:
         """Set a status value for this node.

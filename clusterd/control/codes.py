@@ -63,7 +63,7 @@ EXIT_STATUS: Final[dict[str, int]] = {
 OTHER_PROBLEM = "other"
 """The code of a problem that an earlier version has reported without one.
 
-See docs/reference/problem-codes.md lists all codes.
+docs/reference/problem-codes.md lists all codes.
 """
 
 USUAL_HINTS = {

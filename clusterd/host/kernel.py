@@ -14,9 +14,11 @@ import signal
 import sys
 from array import array
 from collections.abc import Sequence
+from contextlib import suppress
 
 _SEND_SIGNAL, _OPEN_PROCESS = 424, 434  # system call numbers, the same on all architectures of Debian 12 and later
 _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
+_SOCKET_LEVEL, _PEER_GROUPS = 1, 59  # SOL_SOCKET, SO_PEERGROUPS
 _AMBIENT, _CLEAR_ALL = 47, 4  # PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL
 _SET_DUMPABLE, _SET_SECCOMP, _SET_NO_NEW_PRIVS, _FILTER = 4, 22, 38, 2  # of prctl(2)
 _SET_MOUNT, _NEW_MOUNTS, _RECURSIVE, _READ_ONLY, _SLAVE = 442, 0x20000, 0x8000, 1, 1 << 19  # of mount_setattr(2)
@@ -51,6 +53,20 @@ def create_memory_file(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)  # closed on exec
     return _call("memfd_create", name.encode(), _CLOSE_ON_EXEC)
+
+
+def read_peer_groups(connection: int) -> frozenset[int]:
+    """Return the supplementary groups of the process at the other end of a Unix socket, or none if they are unknown.
+
+    `socket.getsockopt` cannot be used, because it returns at most 256 of them.
+    """
+    size = array("I", [0])  # in bytes
+    for _ in range(2):  # if the buffer is too small, the kernel stores the size that it needs
+        groups = array("I", bytes(size[0]))
+        with suppress(OSError):
+            _call("getsockopt", connection, _SOCKET_LEVEL, _PEER_GROUPS, groups.buffer_info()[0], size.buffer_info()[0])
+            return frozenset(groups)
+    return frozenset()
 
 
 def clear_ambient_capabilities() -> None:

@@ -110,6 +110,20 @@ def test_the_kernel_reports_the_peer():
     assert peer.groups == frozenset(os.getgroups())
 
 
+@pytest.mark.system
+@pytest.mark.needs("root")
+def test_a_peer_keeps_all_of_its_many_groups():
+    """Users from a directory service can have hundreds."""
+    own = os.getgroups()
+    os.setgroups(range(1000, 1300))
+    try:
+        one, other = socket.socketpair(socket.AF_UNIX)
+    finally:
+        os.setgroups(own)
+    with one, other:
+        assert peer_of(one).groups == frozenset(range(1000, 1300))
+
+
 @pytest.mark.parametrize(
     "peer, may",
     [
