@@ -1,1 +1,1 @@
-"""The dialogs of the web interface: forms that run `clusterctl` with the permissions of their user."""
+"""The dialogs of the web interface: forms that run a workflow with the permissions of their user."""
