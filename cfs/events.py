@@ -50,9 +50,11 @@ class StoreSettings:
 
 @dataclass(slots=True)
 class Claim:
-    """This node's claim, to be sent with the ring's token: its last log index on disk + 1, or None for no claim.
+    """This node's claim of how much of the log is on its disk, to be sent with the ring's token.
 
-    writers: the other members whose writes it covers for the first time. They need it before the token arrives.
+    value:   the last log index on disk + 1, or None for no claim.
+    writers: the other members whose writes this claim covers for the first time. These members need the claim before
+             the token arrives.
     """
 
     value: int | None
@@ -119,7 +121,7 @@ class ReadFailed:
 class StatusChanged:
     """The state, writability or reason in `status()` has changed, or the store's level has been raised.
 
-    With a quorum device, also `Replica.device_stores()`.
+    With a quorum device, this event also reports a change in `Replica.device_stores()`.
     """
 
 

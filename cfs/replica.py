@@ -66,8 +66,8 @@ class Replica(ReplicaView):
     """This node's copy of the store.
 
     state:  the tree, read-only. A resync that replaces the tree also replaces this object.
-    steady: True while the store is writable, and writes are all that is in progress (see `RingSession.is_steady`).
-            Proposals, claims and completed appends leave it so, and skip the checks for everything else.
+    steady: True while the store is writable and only writes are in progress (see `RingSession.is_steady`). In this
+            state, proposals, claims and completed appends keep the flag set and skip all checks unrelated to writes.
     """
 
     name = "store"
@@ -130,7 +130,7 @@ class Replica(ReplicaView):
         self._now, self._idle, self._due_known, self.steady = now, False, False, False
 
     def _on_write_input(self, now: float) -> None:
-        """Record an input that only moves writes forward."""
+        """Record an input that only advances writes, and therefore keeps `steady` set unless the disk has hung."""
         self._now, self._idle, self._due_known = now, False, False
         if self.steady and self._store.durability.is_stalled(now):
             self.steady = False
@@ -153,13 +153,13 @@ class Replica(ReplicaView):
         self._update()
 
     def sync_state(self) -> bytes:
-        """Return the majority mark that this node's report will have (cfs/replication/short_reports.py)."""
+        """Return the log's majority mark (see LogRank) for the barrier (cfs/replication/short_reports.py)."""
         store = self._store
         is_certain = store.health is wire.Health.GOOD and not store.replacing
         return wire.encode_mark(store.log.rank().majority if is_certain else NO_MARK)
 
     def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
-        """Send this node's report if it has waited for the barrier."""
+        """Store the members' majority marks from the barrier, and send this node's report if it was held back."""
         self._on_input(now)
         self._session.shown_marks = read_marks(states)
         self._update()
@@ -225,11 +225,11 @@ class Replica(ReplicaView):
         self._update()
 
     def set_device(self, configured: bool, now: float) -> None:
-        """Set whether a quorum device with a host is configured.
+        """Set whether a quorum device with an arbiter host is configured.
 
-        If so, half of the data continues only with the arbiter's vote (docs/internals/store-protocol.md, "Half of the
-        data"). This takes effect once every node supports DEVICE_LEVEL (cfs/limits.py). Until then, half never
-        continues.
+        If so, members with exactly half of the store's votes continue only with the arbiter's vote
+        (docs/internals/store-protocol.md, "Half of the data"). This rule takes effect once every node supports
+        DEVICE_LEVEL (cfs/limits.py). Until then, such members never continue.
         """
         self._on_input(now)
         configured = configured and not self.settings.local_mode
@@ -341,7 +341,8 @@ class Replica(ReplicaView):
     def repair(self, damage: str, now: float) -> None:
         """Replace the store's damaged files with a copy from memory or, if that fails, from another member.
 
-        `damage_on_disk` is empty once they are replaced. Call this again if it is not, and nothing is in progress.
+        `damage_on_disk` becomes empty once the files are replaced. If it is still set and no repair is in progress,
+        call this method again.
 
         damage: what is wrong with the files, in one sentence.
         """
@@ -467,7 +468,7 @@ class Replica(ReplicaView):
         return request
 
     def take_loaded_changes(self) -> list[TreeChanged]:
-        """Return the changes made while the log was loaded, and forget them."""
+        """Remove and return the changes that were made to the tree while the log was loaded."""
         changes, self._loaded_changes = self._loaded_changes, []
         return changes
 

@@ -179,7 +179,7 @@ def run_alone(options: DaemonOptions, log: Log) -> int:
 
 
 def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
-    """Run the daemon until it stops, and return its exit code. It is 2 if a restart would fail again."""
+    """Run the daemon until it stops, and return its exit code. The code is 2 if a restart would fail again."""
     from cfs.io.database import StoreTooNew
     from clusterd.daemon.daemon import Daemon
     from clusterd.host.garbage_plan import GarbagePlan

@@ -42,7 +42,7 @@ def key_path(node: str) -> str:
 
 
 def own_certificate_path(node: str) -> str:
-    """Return the path of the certificate that an administrator has obtained for a node, followed by its chain."""
+    """Return the path of a node's custom certificate, which an administrator provides together with its CA chain."""
     return f"nodes/{node}/pveproxy-ssl.pem"
 
 

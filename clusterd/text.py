@@ -25,7 +25,7 @@ def plural(count: int, noun: str, nouns: str = "") -> str:
 
 
 def join_names(names: Sequence[str], last: str = " and ", *, limit: int = 5, shown: int = 3) -> str:
-    """Return `n1, n2 and n3`. Of more than `limit` names, list the first `shown` and count the rest."""
+    """Return `n1, n2 and n3`. If there are more than `limit` names, list the first `shown` and count the rest."""
     if len(names) > limit:
         return f"{', '.join(names[:shown])} and {len(names) - shown} more"
     return last.join(filter(None, (", ".join(names[:-1]), *names[-1:])))
@@ -97,12 +97,12 @@ def format_moment(then: float, clock: str = "%H:%M") -> str:
 
 
 def format_since(then: float | None) -> str:
-    """Return the words that follow a problem, such as ` (since 11:29)`, or "" if its time is unknown."""
+    """Return a suffix for a problem's text, such as ` (since 11:29)`, or "" if the start time is unknown."""
     return f" (since {format_moment(then)})" if then else ""
 
 
 def describe_presence(node: Node) -> str:
-    """Return whether a node is online, and the reason if it stays outside the ring because of its disk."""
+    """Return `online` or `offline` for a node. Add the reason if the node has left the ring because of its disk."""
     if node["online"]:
         return "online"
     why = node.get("gives_way")

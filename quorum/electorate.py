@@ -103,7 +103,7 @@ class Electorate:
 
     @property
     def shared_by(self) -> NodeId:
-        """The lowest other member whose vote from the device counts for the whole ring, or 0 if there is none."""
+        """The lowest id of another member that shares the quorum device's vote with the whole ring, or 0."""
         both = Flag.DEVICE_SHARED | Flag.DEVICE_CAST
         return min((n for n in self.present if n != self.me and self.rows[n].flags & both == both), default=0)
 
@@ -147,7 +147,7 @@ class Electorate:
         return NodeInfo(self.own.votes, self.own.expected, flags, self.newcomer, self.device_votes, name)
 
     def copy_for(self, member: NodeId) -> Electorate:
-        """Return a silent copy as that member's electorate, which has seen the same events."""
+        """Return a copy of this electorate from the point of view of `member`. The copy does not log."""
         copy = Electorate(member, self.options, self.saved, self._name_of, SilentLog())
         copy.rows = {node: replace(row) for node, row in self.rows.items()}
         copy.own, copy.newcomer, copy.barrier = copy.rows[member], self.newcomer, self.barrier
@@ -239,7 +239,7 @@ class Electorate:
         return any(info.flags & Flag.WAITING or info.expected != self.own.expected for info in others)
 
     def _joined_meanwhile(self, infos: list[NodeInfo]) -> bool:
-        """Return True if the newcomer has joined while this node was away.
+        """Return True if the newly added node (`newcomer`) joined the cluster while this node was away.
 
         In that case, a member with the same configuration already counts the newcomer.
         """
@@ -342,10 +342,10 @@ class Electorate:
             self._recalculate()
 
     def set_abstaining(self, abstaining: bool) -> None:
-        """Set whether this node renounces its quorum, so that the others can continue without it.
+        """Set whether this node gives up its quorum, so that the others can continue without it.
 
-        Afterwards it must not continue alone with its old data, as two_node would allow. Unless an arbiter prevents
-        that, it waits for all nodes or for a quorate one.
+        Afterwards, this node must not continue alone with outdated data, as two_node would allow. An arbiter prevents
+        that. Without one, this node waits for all nodes or for a quorate node.
         """
         self._abstaining = abstaining
         self.waiting = self.waiting or not self.options.device_address
@@ -403,10 +403,10 @@ class Electorate:
         return expected
 
     def _first_votes(self, options: QuorumOptions) -> set[NodeId]:
-        """Count the new votes of members that had none, and return these members.
+        """Count the votes that `options` gives to members that had none, and return those members.
 
-        Another member's report may already expect these votes and arrive before the reports of the members that have
-        them. Without this step, the votes would be missing in the meantime.
+        Another member's report may already expect these votes, and may arrive before their owners' reports. Without
+        this step, the votes would be missing in the meantime.
         """
         found = {n for n in self.members if self.options.votes.get(n) == 0 and options.votes.get(n, 0)}
         for node in found & self.rows.keys():
@@ -414,10 +414,10 @@ class Electorate:
         return found
 
     def _drop_older_numbers(self) -> None:
-        """Replace all numbers that stem from an older configuration, after this node has received a newer one late.
+        """Replace the vote counts left over from an older configuration, after this node received a newer one late.
 
-        Votes may have been removed in the meantime. So expected votes are capped at the listed votes, unless a quorate
-        member with that configuration expects more, or expected_votes_tracking has seen more.
+        Votes may have been removed in the meantime, so expected votes are capped at the listed votes. The cap is higher
+        if a quorate member with the newer configuration expects more, or if expected_votes_tracking has seen more.
         """
         newer, self._newer = self._newer, frozenset()
         reported = [row.expected for node, row in self.rows.items() if node in newer and row.flags & Flag.QUORATE]

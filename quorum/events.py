@@ -36,14 +36,14 @@ class Verdict:
 
     expected:         this node's expected votes.
     highest_expected: the highest expected votes of any member.
-    total:            votes present, including the device's if this node casts them.
+    total:            votes present, including the quorum device's if they count for this node.
     quorum:           votes needed.
     flags:            votequorum's flags, in votequorum's order.
     reason:           one sentence for an administrator.
     by_votes:         the votes in this ring suffice, even if the lease has ended. This weaker verdict is for programs
                       written for corosync. It ends if the lease is not renewed for LOST_RING, and is False in local
                       mode.
-    ring_active:      False if the members of a new ring still exchange their votes, so that the previous verdict ends.
+    ring_active:      False if the previous verdict ends while the members of a new ring are still exchanging votes.
     """
 
     quorate: bool

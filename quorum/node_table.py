@@ -30,7 +30,7 @@ class Row:
 class Device:
     """This node's quorum device, as its client last reported it.
 
-    shared:   the arbiter gave its vote to the ring, so it counts for all members.
+    shared:   the arbiter gave its vote to the whole ring, so the vote counts for all members.
     external: another program casts the vote, and does not report when the arbiter last answered.
     """
 

@@ -1,17 +1,18 @@
 """Checks that every majority under one configuration shares a node with every majority under the next.
 
 A change becomes active once the last member agrees. A node that is cut off just before this point keeps running the old
-configuration, as do absent nodes. The others run the new one. At most one of these parts is quorate
-(docs/reference/guarantees.md, Q1) if every majority under the old configuration shares a node with every majority under
-the new one. That always holds if one node gains or loses one vote. It does not hold if two of five nodes are removed:
-{1,2} is a majority of the new
-{1,2,3}, and {3,4,5} is a majority of the old five.
+configuration, as do absent nodes. The others run the new one. If every old majority shares a node with every new
+majority, at most one of these partitions is quorate (docs/reference/guarantees.md, Q1). That always holds if one node
+gains or loses one vote. It does not hold if two of five nodes are removed: {1,2} is a majority of the new {1,2,3}, and
+{3,4,5} is a majority of the old five.
 
-The quorum device counts as a voter, because its arbiter votes for one part at a time. A device at another address is
-another voter. But two majorities that share only the device may have different data: the arbiter keeps half of the
-nodes from continuing without the newest writes, but not more than half. So nodes' votes change only while the device
-has none. The exception is the last node with votes, which may remove the others: nobody else can use the new
-configuration, and the arbiter knows that this node has the newest writes.
+The quorum device counts as a voter, because its arbiter votes for one partition at a time. A device at another address
+is a different voter. However, two majorities that share only the device may have different data. The arbiter stops half
+of the nodes from continuing without the newest writes, but it does not stop more than half. Nodes' votes may therefore
+change only while the device has no votes.
+
+As an exception, the last remaining node with votes may remove the others. No other node can use the new configuration,
+and the arbiter knows that this node has the newest writes.
 
 Only configured votes are compared. Runtime changes by an operator, last_man_standing, a clean leave or a tie
 breaker give no such guarantee anyway, nor do expected votes below the sum of all votes (docs/reference/quorum.md).
@@ -80,13 +81,13 @@ def voters(options: QuorumOptions, newcomer: NodeId, device: NodeId = DEVICE) ->
 def objection(
     present: QuorumOptions, newcomer: NodeId, then: QuorumOptions, then_newcomer: NodeId, members: Collection[NodeId]
 ) -> str:
-    """Return the objection to replacing `present` with `then` in one step, or "" if there is none.
+    """Return why `present` cannot safely be replaced with `then` in one step, or "" if it can.
 
     members:                 the members of the ring that makes the change, including DEVICE if it votes for them.
     newcomer, then_newcomer: the node whose votes are not expected until it joins, before and after the change.
 
-    The change is allowed if two parts could be quorate at the same time anyway. This is the case if either
-    configuration by itself permits it, or if the members are not a majority under `present`.
+    The change is allowed if two partitions could be quorate at the same time anyway. That is the case if either
+    configuration by itself permits two quorums, or if the members are not a majority under `present`.
     """
     moved = present.device_address != then.device_address
     old, new = voters(present, newcomer), voters(then, then_newcomer, _OTHER_DEVICE if moved else DEVICE)
@@ -98,7 +99,7 @@ def objection(
 
 
 def _keeps_data(present: QuorumOptions, then: QuorumOptions, new: VotingNodes, members: Collection[NodeId]) -> bool:
-    """Return True if no part can continue under `then` without the newest writes made under `present`."""
+    """Return True if no partition can continue under the new options (`then`) without the newest writes."""
     if not (present.votes_of_device or then.votes_of_device) or _nodes(present) == _nodes(then):
         return True
     last = [node for node in members if present.votes.get(node, 0)]

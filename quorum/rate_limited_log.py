@@ -1,8 +1,7 @@
-"""Limits the log lines that other members trigger: a burst, then one line per interval, with a count of the
-suppressed lines.
+"""Rate-limits log lines that other members can trigger, and reports how many lines were suppressed.
 
-Normal operation stays far below the limit. However, a broken or hostile member could set votes with every message, or
-join one ring after another. Each such event is logged until the limit is reached.
+After an initial burst, one line is logged per interval. Normal operation stays far below this limit. However, a broken
+or hostile member could set votes with every message, or join one ring after another.
 """
 
 from __future__ import annotations

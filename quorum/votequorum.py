@@ -123,9 +123,9 @@ class Votequorum(Service):
 
     @property
     def sync_ready(self) -> bool:
-        """False while the members need the device's vote and it is pending.
+        """False while the members need the quorum device's vote and are still waiting for it.
 
-        The barrier waits for it at most device_sync_timeout.
+        The synchronization barrier waits for that vote for at most device_sync_timeout.
         """
         return not self._device_due
 
@@ -134,7 +134,7 @@ class Votequorum(Service):
         return encode(self._own_info())
 
     def limit_exclusion(self, t_excl: float, now: float) -> None:
-        """Adapt the lease, because the members of this ring exclude nodes after `t_excl` seconds at the earliest."""
+        """Limit the lease to fit `t_excl`, the shortest time in seconds after which a member may exclude a node."""
         self._lease.t_excl = min(self._electorate.options.t_excl, t_excl)
         self._update_verdict(now)
 
@@ -299,9 +299,9 @@ class Votequorum(Service):
 
         cast:        the arbiter voted for the ring `ring_id`.
         valid_until: when this report expires unless it is renewed; None = device_timeout from now.
-        shared:      the vote counts for all members of the ring, also for those that the arbiter does not reach.
-        external:    another program casts the vote, which may outlast the arbiter's. So it counts only for programs
-                     written for corosync (`Verdict.by_votes`).
+        shared:      the vote counts for all members of the ring, even those that the arbiter cannot reach.
+        external:    another program casts the vote, and may keep casting it after the arbiter has withdrawn it. Such a
+                     vote counts only for programs written for corosync (`Verdict.by_votes`).
 
         Raises Refused if no device is configured, another one is registered, `cast` is for another ring, or the vote
         has expired. Raises BadArgument if `name` is too long or empty.
@@ -473,9 +473,9 @@ class Votequorum(Service):
         return self.events.popleft() if self.events else None
 
     def forecast(self, numbers: Mapping[NodeId, Numbers]) -> QuorumForecast:
-        """Return the verdicts that would follow failures of members. This node must be in a ring.
+        """Return a forecast of the quorum after members fail. This node must be in a ring.
 
-        numbers: those of the other members.
+        numbers: the expected votes and quorum threshold of each other member.
         """
         e = self._electorate
         numbers = {**numbers, self.me: Numbers(e.own.expected, e.quorum)}
@@ -509,16 +509,21 @@ class Votequorum(Service):
         return replace(self._electorate.node_info(leaving), device_ring=self._ring)
 
     def _without_old_vote(self, info: NodeInfo) -> NodeInfo:
-        """Ignore a shared vote for another ring. Messages that wait for the token may be sent in a later ring."""
+        """Return `info` without its shared device vote if that vote is for another ring.
+
+        This can happen because a message that waits for the token may be sent in a later ring.
+        """
         return info if info.device_ring == self._ring else replace(info, flags=info.flags & ~Flag.DEVICE_SHARED)
 
     def _multicast(self, message: NodeInfo | SetExpected | SetVotes | CancelWait | Configured) -> None:
         self.events.append(Multicast(encode(message)))
 
     def _watch_ring(self, lapsed: bool, now: float) -> None:
-        """Limit how long the votes count after the lease has ended. For a paused node, the time starts when it resumes.
+        """Start or cancel the timer that ends `Verdict.by_votes` some time after the lease has expired.
 
-        lapsed: the lease has ended.
+        If this node was paused, the timer starts when it resumes.
+
+        lapsed: the lease has expired.
         """
         if not lapsed or not self._reported.by_votes:
             self._timers.cancel("ring")

@@ -14,7 +14,7 @@ from transport.ids import NodeId
 def threshold(expected: int, total: int, *, counted: int, two_node: bool, floor: int = 0) -> int:
     """Return the votes needed to be quorate: more than half of the expected or present votes, whichever is higher.
 
-    counted:  the number of members, plus one if this node casts the device's vote.
+    counted:  the number of members, plus one if the quorum device votes for them.
     floor:    the current threshold, if it must not be lowered.
     two_node: one vote suffices while `counted` is at most 2, regardless of `floor`.
     """

@@ -1,8 +1,8 @@
 """Predicts whether nodes remain quorate after failures, by running the code that makes the real decision.
 
-The rules are not repeated here. Nodes are removed from the electorate of a surviving node, as in a membership change.
-The daemon uses a copy of its own electorate. A client brings one to the cluster's current state by replaying a history
-that leads to it (`Past`) and applying the current expected votes.
+The quorum rules are not repeated here. Instead, nodes are removed from a surviving node's `Electorate`, as in a
+membership change. The daemon uses a copy of its own electorate. A client reconstructs one by replaying a history that
+leads to the current state (`Past`), and then applying the current expected votes.
 
 Nodes with the same number of votes are equivalent, except for the one that would break a tie (`kind`). Even a large
 cluster therefore has few different outcomes.
@@ -38,12 +38,12 @@ class Numbers(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """The current state of a cluster, taken from a member's verdict.
+    """The current state of a cluster, taken from one member's verdict.
 
-    votes:  node id -> votes of the members.
-    device: a quorum device casts its votes for the members.
-    cut_off: members without a connection to the arbiter. They count its vote only as long as another member has one.
-    numbers: those of each member, as far as they are known. The others are taken to be the observer's.
+    votes:   node id -> votes of the members.
+    device:  a quorum device casts its votes for the members.
+    cut_off: members without a connection to the arbiter. They count its vote only while another member is connected.
+    numbers: each member's expected votes and threshold, if known. Other members default to `expected` and `quorum`.
     """
 
     votes: Mapping[NodeId, int]
@@ -79,10 +79,10 @@ class Past(Enum):
 
 
 class QuorumForecast:
-    """Predicts verdicts from the current state.
+    """Predicts quorum verdicts after failures, starting from the cluster's current state.
 
     options: the quorum options of the active configuration.
-    actual:  a member's electorate, if it is at hand. It is not changed.
+    actual:  a member's real electorate, if available. It is not modified.
     """
 
     def __init__(
@@ -133,9 +133,11 @@ class QuorumForecast:
         return self._after(next(node for node in self.members if node in members), members, device)
 
     def quorate_in(self, members: Ring, device: bool, via: Ring = ()) -> frozenset[NodeId]:
-        """Return those of `members` that would be quorate in a ring of them all. Their own numbers may differ.
+        """Return which of `members` would be quorate if they formed a ring together.
 
-        via: a ring that forms first.
+        The result can differ between members, because each has its own expected votes and threshold.
+
+        via: the members of an intermediate ring that forms first.
         """
         key = members, device, via
         if key not in self._quorate:
@@ -227,9 +229,9 @@ class QuorumForecast:
         return self._outcome(electorate)
 
     def _by_impact(self) -> list[NodeId]:
-        """Return the members in order of the impact of their loss: most votes first, then the tie breaker.
+        """Return the members, ordered from the most to the least harmful to lose.
 
-        Of the others, those with a connection to the arbiter come first.
+        The order is: most votes first, then the tie breaker, then members that are connected to the arbiter.
         """
         votes, cut_off = self.standing.votes, self.standing.cut_off
         return sorted(self.members, key=lambda node: (-votes[node], node != self.breaker, node in cut_off, node))
@@ -256,9 +258,9 @@ class QuorumForecast:
         return electorate
 
     def _form(self, electorate: Electorate, members: Iterable[NodeId], device: bool) -> bool:
-        """Apply a membership change and the members' reports. Return True if the last-man-standing window starts.
+        """Simulate a membership change and the members' reports. Return True if the last-man-standing window starts.
 
-        All members report what this node reports, except for numbers of their own.
+        Each member's report is a copy of this electorate's, but with that member's own votes and expected votes.
         """
         ring = tuple(sorted(members))
         electorate.device = Device()
@@ -279,7 +281,7 @@ class QuorumForecast:
     def _may_have_vote(self, members: Iterable[NodeId]) -> bool:
         """Return False if an arbiter cannot vote for these members.
 
-        They have less than half of the data, or none of them has a connection to it.
+        That is the case if they have less than half of the nodes' votes, or if none is connected to the arbiter.
         """
         votes, members = self.options.votes, set(members)
         if not self.options.device_address:

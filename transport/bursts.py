@@ -15,10 +15,10 @@ from transport.ids import NodeId
 
 @dataclass(slots=True)
 class Bursts:
-    """Counts bursts since startup. While one is in progress, others are not counted.
+    """Counts the bursts sent and lost since startup. Only one burst is tracked at a time.
 
     sent:   for each member, the number of evaluated bursts.
-    lost:   for each member, the number of those that did not arrive.
+    lost:   for each member, the number of evaluated bursts that did not arrive.
     losses: the sum of `lost`.
     size:   bytes in the last lost burst.
     """

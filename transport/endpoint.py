@@ -1,11 +1,11 @@
 """Combines security, links, fragmentation and the ring into a node's complete transport, without I/O.
 
-Receiving: datagram -> security (open, replay window) -> links, or fragments -> Totem -> events.
-Sending:   submit -> Totem (packed during the token visit) -> sealed once -> the current path to each peer.
+Receiving: datagram -> security (decryption, replay window) -> links, or fragments -> Totem -> events.
+Sending:   submit -> Totem (packed during the token visit) -> sealed (encrypted) once -> the current path to each peer.
 
-Peers whose path cannot carry a frame in one datagram receive it in pieces sized for the smallest of these paths. Each
-frame is therefore sealed in at most two forms: whole and in pieces. The pieces are sealed together, as a train, unless
-a peer is too old for that or frames have just been lost. In those cases, they are fragments, which are sealed alone.
+If a frame is too large for some paths, it is split into pieces that fit the smallest of them. Each frame is therefore
+sealed in at most two forms: whole and in pieces. Normally the pieces are sealed together, as a train of datagrams. If a
+peer's version does not support that, or frames were lost recently, each piece is sealed separately as a fragment.
 """
 
 from __future__ import annotations
@@ -67,11 +67,11 @@ class Transmit:
 
     Several Transmits may share the `parts` list, so it must not be modified.
 
-    parts:   the datagrams; with `segment`, a single item in which they follow each other.
+    parts:   the datagrams. If `segment` is set, a single item that holds all of them, concatenated.
     urgent:  True for a ping, pong, probe or key message, which is sent before any waiting data.
-    single:  True if each datagram must be sent in a call of its own (see transport/link/trains.py).
+    single:  True if each datagram must be sent in a separate system call (see transport/link/trains.py).
     segment: 0, or the size of all datagrams but the last.
-    last:    True if this and all earlier ones should leave before the next poll, which may first do other work.
+    last:    True to flush this batch and all earlier ones before polling again, because the next poll may take time.
     """
 
     link: LinkId
@@ -167,7 +167,7 @@ class Endpoint:
             self._pump(now)
 
     def open_datagrams(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None:
-        """Pass datagrams to the parts they are meant for. Unlike `receive`, leave their effects to the next poll."""
+        """Decrypt and dispatch datagrams. Unlike `receive`, defer the resulting output until the next poll."""
         if not self.running:
             return
         self._idle = False
@@ -234,7 +234,7 @@ class Endpoint:
         self._idle = False
 
     def order_waiting(self, now: float) -> None:
-        """Order and deliver the submitted messages if the token rests here. `poll_transmit` seals and sends them."""
+        """Order and deliver submitted messages if this node holds the idle token. `poll_transmit` sends them later."""
         self.srp.advance(now)
         self._forward_ring_events()
         self._idle = False
@@ -274,7 +274,7 @@ class Endpoint:
         self._pump(now)
 
     def set_exclusion_times(self, shortest: float, longest: float, now: float) -> None:
-        """Adapt the token's rests, the pings and the wait for silent nodes to the members' exclusion times.
+        """Adapt the token hold time, the ping interval and the wait for silent nodes to the members' exclusion times.
 
         shortest, longest: see Srp.set_exclusion_times.
         """
@@ -434,7 +434,7 @@ class Endpoint:
     def _send_pieces(
         self, send: Send, ways: list[tuple[NodeId, LinkId, Address]], budget: int, single: bool, now: float
     ) -> None:
-        """Queue a frame for paths that carry at most `budget` bytes of it in one datagram."""
+        """Split a frame and queue its pieces, for paths that carry at most `budget` bytes of a frame per datagram."""
         links, multicast = self.links, send.kind == "mcast"
         size = sealed_trains.piece_size(len(send.frame), budget + WHOLE_OVERHEAD)
         small = any(links.is_blocked(peer, link) for peer, link, _ in ways)

@@ -19,8 +19,8 @@ class WireError(ClusterError):
 class Refused(ClusterError):  # noqa: N818  reads well as `except Refused`
     """The request was not executed and will not be. The message states the reason and what to do.
 
-    final: True if this is the stored outcome of an operation id, and so holds for every attempt with that id. Any other
-           refusal of a retry says nothing about earlier attempts.
+    final: True if the refusal is the stored outcome of an operation id, and so applies to every attempt with that id.
+           If False, an earlier attempt with the same id may still have been executed.
     """
 
     final: bool = False
@@ -39,7 +39,7 @@ class TooLarge(Refused):
 
 
 class NoQuorum(Refused):
-    """Writes are refused because this node is not quorate or no primary is open."""
+    """Writes are refused because this node is not quorate, or the store has no primary that accepts writes."""
 
 
 class OutcomeUnknown(ClusterError):  # noqa: N818

@@ -9,11 +9,11 @@ from transport.ids import LinkId, NodeId, RingId
 
 @dataclass(slots=True)
 class Delivery:
-    """A message at its place in the total order.
+    """A message that is delivered in total order.
 
     transitional: True if delivered after the transitional configuration of its ring. Only the transitional members are
                   certain to have received the message too.
-    tail:         the rest of the message, after `payload`. Only a sender that has submitted a tail may receive one.
+    tail:         the rest of the message, after `payload`. It is empty unless this node sent the message with a tail.
     """
 
     sender: NodeId
@@ -71,10 +71,10 @@ class ProbeReceived:
 
 @dataclass(slots=True)
 class Progress:
-    """The progress claims of the current ring's members, taken from the token or a progress datagram.
+    """The progress values that the current ring's members have reported, in the token or in a progress datagram.
 
-    values: member -> its last `set_progress` value on `ring_id`, which never decreases. A member without a claim is
-            absent.
+    values: member -> its last `set_progress` value on `ring_id`, which never decreases. Members that have not reported
+            a value are omitted.
     """
 
     ring_id: RingId

@@ -67,8 +67,8 @@ class GroupChange:
 class GroupMessage:
     """A message to a group that has a local member.
 
-    payload:  a view of the ring's message if it is large, to save a copy.
-    fragment: True if the payload is a part of a message of libcpg that is larger than MAX_MESSAGE.
+    payload:  the content. A large payload is a memoryview of the ring message, to avoid a copy.
+    fragment: True if the payload is one part of a libcpg message that is larger than MAX_MESSAGE.
     """
 
     group: bytes
@@ -80,7 +80,7 @@ class GroupMessage:
 class Groups(Service):
     """Tracks all process groups as seen by one node.
 
-    Once a configuration's barrier has passed, all group members are on nodes in that configuration.
+    After the synchronization barrier of a ring configuration, all group members are on nodes in that configuration.
     """
 
     name = "groups"
@@ -155,9 +155,9 @@ class Groups(Service):
         self.receive_from(sender, payload, 0)
 
     def receive_from(self, sender: NodeId, data: bytes, offset: int, tail: bytes | memoryview = b"") -> None:
-        """Like `receive`, for the message that begins at `offset`. This saves a copy of it.
+        """Handle the message that begins at `offset` in `data`, like `receive` but without copying it.
 
-        tail: the body of this node's own message, if `data` ends before it (see `Delivery`).
+        tail: the message body, if this node sent the message and `data` contains only the header (see `Delivery`).
         """
         if self._stayed is not None and sender not in self._stayed:
             return  # the sender is new here, and none of its processes are members until the barrier passes

@@ -67,7 +67,7 @@ def decode(payload: bytes) -> tuple[RingId, dict[str, bytes]]:
 
 
 class SyncBarrier:
-    """Runs one barrier for each regular configuration.
+    """Runs the synchronization barrier, which waits for every member's state after each regular configuration.
 
     When the barrier passes, `done` becomes True, and the caller must immediately deliver the messages in `held`.
     """

@@ -1,4 +1,4 @@
-"""Limits how often something may happen, or how much of it, with a token bucket."""
+"""Provides a token bucket for rate limiting."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class TokenBucket:
         self._rate, self._burst, self._tokens, self._at = rate, burst, burst, now
 
     def take(self, now: float, tokens: float = 1.0) -> bool:
-        """Take this many tokens. Return False if there are fewer, and take none."""
+        """Take `tokens` tokens and return True. If too few are available, take none and return False."""
         self._refill(now)
         if self._tokens < tokens:
             return False

@@ -14,7 +14,7 @@ from transport.ids import NO_RING, NodeId, RingId
 
 @dataclass(frozen=True, slots=True)
 class StoreStanding:
-    """The newest state that one member's store can prove.
+    """The state of one member's store, as reported to the arbiter.
 
     votes:     the member's votes in the store's voter set.
     good:      the store is complete and intact.
@@ -48,7 +48,7 @@ class Stores:
 
 
 class Reason(IntEnum):
-    """The reason for a witness's answer."""
+    """The reason why the arbiter has granted or refused its vote."""
 
     VOTED = 0
     NO_HOLDER = 1
@@ -87,9 +87,9 @@ EXPLANATIONS = {
 
 @dataclass(frozen=True, slots=True)
 class WitnessRecord:
-    """The arbiter's record of the last part with half of the data that got its vote.
+    """The arbiter's record of the last partition that got its vote while holding half of the stores' votes.
 
-    holders: the nodes that had all acknowledged writes; empty after a vote for more than half of the data.
+    holders: the nodes that had all acknowledged writes; empty after a vote for a partition with more than half.
     """
 
     era: int = 0
@@ -99,15 +99,15 @@ class WitnessRecord:
 
 @dataclass(frozen=True, slots=True)
 class WitnessAnswer:
-    """A witness's explanation of its vote.
+    """The explanation that an arbiter with the witness extension sends with its vote.
 
-    The arbiter sends it again whenever its record or the state of its disk changes.
+    The arbiter sends the explanation again whenever its record or the state of its disk changes.
 
-    record:     its record of the history that this node has reported; empty if it has none.
-    wait:       seconds until the arbiter decides again by itself; 0 if it waits for an event.
-    can_write:  its disk works. None if that is unknown: it has just started, or is of version 0.3.0.
-    has_record: `record` is on its disk, and is about that history. None for version 0.3.0.
-    origin:     the history that its record of this cluster is about, which may be another one; NO_RING without any.
+    record:     the arbiter's record for the store history that this node has reported; empty if there is none.
+    wait:       seconds until the arbiter reconsiders its vote; 0 if it is waiting for an event.
+    can_write:  the arbiter's disk works. None if unknown, because the arbiter has just started or is version 0.3.0.
+    has_record: `record` is on the arbiter's disk and belongs to the reported history. None for version 0.3.0.
+    origin:     the history that the arbiter has recorded for this cluster, possibly a different one; NO_RING if none.
     """
 
     reason: Reason
@@ -122,7 +122,7 @@ class WitnessAnswer:
 class RecoveryClaim:
     """An operator's decision that the data of `node` is authoritative.
 
-    The arbiter must record it before the recovery, so that it refuses all nodes without this node's writes.
+    The arbiter must record the decision before the recovery starts, so that it refuses nodes that lack `node`'s writes.
 
     era:  the era that the recovery starts.
     ring: the node's ring. The claim is void on any other ring.

@@ -1,8 +1,8 @@
 """Keeps long work on a helper thread from delaying the event loop and the appends to the log.
 
-A thread that runs Python code keeps the interpreter lock for 5 ms, and takes it again at each system call of the loop.
-One callback can thus wait ten times in a row. Loops over many items therefore use `paced`. SQLite and the kernel need
-no pauses, because they run without the lock.
+A thread that runs Python code holds the interpreter lock for 5 ms, and reacquires it whenever the event loop makes a
+system call. One callback can thus wait ten times in a row. Loops over many items therefore use `paced`. SQLite and the
+kernel need no pauses, because they run without the lock.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ PAUSE = 0.0001  # seconds; enough for a waiting thread to wake up and take the l
 def paced(items: Iterable[_T], rest: float = 0.0) -> Iterator[_T]:
     """Yield the items, and pause whenever the caller has worked on them for SLICE seconds.
 
-    rest: the length of a pause, as a multiple of the processor time used since the last one. It leaves the processor to
-          ordinary programs, which this thread's real-time priority would delay.
+    rest: the length of a pause, as a multiple of the CPU time used since the last pause. Longer pauses leave the CPU to
+          ordinary programs, which this thread's real-time priority would otherwise delay.
     """
     pause_at, used = time.monotonic() + SLICE, time.thread_time()
     for item in items:
@@ -35,10 +35,10 @@ def paced(items: Iterable[_T], rest: float = 0.0) -> Iterator[_T]:
 
 @contextmanager
 def lower_priority() -> Iterator[None]:
-    """Run the block one real-time priority lower. Do nothing if this thread has ordinary priority.
+    """Lower this thread's real-time priority by one during the block. Do nothing if it has ordinary priority.
 
-    Threads of equal priority take turns of 100 ms. A thread that appends to the log could wait that long for a
-    processor, while it holds the interpreter lock. Ordinary priority would cause the same problem for this thread.
+    Threads of equal priority share a CPU in slices of 100 ms. A thread that appends to the log could wait that long
+    for a CPU while holding the interpreter lock. At ordinary priority, this thread would have the same problem.
     """
     priority = os.sched_getparam(0).sched_priority
     if priority > 1:

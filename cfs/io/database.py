@@ -82,10 +82,10 @@ class DatabaseContent:
 class DatabaseRemains:
     """The readable parts of a damaged database.
 
-    entries: those that match their checksums, by path.
-    content: these entries and their position; None if the metadata is unreadable.
+    entries: the entries that match their checksums, by path.
+    content: the state with these entries, and its log position; None if the metadata is unreadable.
     intact:  True if `content` matches the tree's digest, and no other row is damaged.
-    lost:    the paths of the other entries, as far as they are known.
+    lost:    the paths of the damaged entries, as far as they are known.
     """
 
     entries: dict[str, Entry] = field(default_factory=dict)
@@ -184,7 +184,10 @@ class Database:
             self._sql.execute("INSERT OR REPLACE INTO meta VALUES (?,?)", (key, _add_crc(value)))
 
     def load(self) -> DatabaseContent:
-        """Load everything and verify all checksums. Raises DatabaseDamaged, or StoreTooNew if it is intact."""
+        """Load the database and verify all checksums.
+
+        Raises DatabaseDamaged, or StoreTooNew if the database is intact but needs a newer version of clusterd.
+        """
         try:
             version = self._sql.execute("PRAGMA user_version").fetchone()[0]
             if version != FORMAT:
@@ -202,7 +205,7 @@ class Database:
             ) from error
 
     def _load_meta(self) -> tuple[DatabaseContent, bytes]:
-        """Return the content without any rows, and the tree's digest."""
+        """Read the `meta` table. Return a DatabaseContent that has no entries yet, and the tree's stored digest."""
         meta = {key: _strip_crc(value, key) for key, value in self._sql.execute("SELECT key, value FROM meta")}
         if "state" not in meta or "lineage" not in meta:
             raise DatabaseDamaged(f"{self.path.name}: metadata is missing")
@@ -239,7 +242,7 @@ class Database:
     def salvage(self, spare: Mapping[str, bytes]) -> DatabaseRemains:
         """Return the readable parts of a damaged database. Raises only StoreTooNew.
 
-        spare: possible contents by path. One replaces the data of a damaged row if it matches the row's checksum.
+        spare: candidate file contents by path. A candidate replaces a damaged row's data if it matches the checksum.
         """
         self._sql.text_factory = lambda raw: raw.decode(errors="replace")
         self._rows("PRAGMA writable_schema = ON")  # otherwise, SQLite refuses a file that was cut
@@ -282,9 +285,9 @@ class Database:
 
 
 def _by_inode(image: StateImage) -> Iterator[Entry]:
-    """Yield the entries roughly in the order of the table, so that SQLite need not return to pages that it has written.
+    """Yield the entries roughly in inode order, so that SQLite need not revisit pages that it has already written.
 
-    Sorting them would hold the interpreter lock for too long.
+    An exact sort would hold the interpreter lock for too long.
     """
     ranges: dict[int, list[Entry]] = {}
     for entry in paced(image.entries.values()):

@@ -57,7 +57,7 @@ class DiscardedItem:
 
     @property
     def planned(self) -> bool:
-        """True if an operator gave the data up, for example by joining a cluster."""
+        """True if an operator discarded the data on purpose, for example by joining a cluster."""
         return self.id.endswith(PLANNED)
 
     @classmethod
@@ -74,7 +74,10 @@ def new_id(what: str) -> str:
 
 
 def describe_damaged(root: Path, what: str, reason: str) -> DiscardedItem:
-    """Return the description of a generation whose content is unknown. what: the end of its id."""
+    """Return the quarantine description for a generation of the store whose content is unknown.
+
+    what: the suffix of the new item's id.
+    """
     ident = new_id(what)
     return DiscardedItem(
         id=ident,
@@ -163,9 +166,9 @@ def read_contents(folder: Path) -> tuple[dict[str, DiscardedEntry], str]:
 
 
 def read_tree(store: Path) -> tuple[dict[str, DiscardedEntry], str]:
-    """Read the tree of a generation that no daemon has open, or of its database alone.
+    """Read the tree from a generation that no daemon has open, or from a single database file.
 
-    Return the result in the same form as `read_contents`.
+    Return the entries by path, and a sentence about unreadable parts ("" if there are none).
     """
     if not store.is_dir():  # a damaged database alone, which earlier versions quarantined
         database = salvage_database(store)

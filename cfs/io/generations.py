@@ -45,7 +45,7 @@ class StoreBusy(ClusterError):  # noqa: N818
 
 @dataclass(frozen=True, slots=True)
 class Marker:
-    """A generation and a log position within it. The position's chain is not stored."""
+    """A generation and a log position within it. The position's chain hash is not stored."""
 
     generation: int
     position: LogPosition

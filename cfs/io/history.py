@@ -2,14 +2,14 @@
 
 The event loop only collects changes. Once a second, a worker thread writes them to cfs/io/history_database.py. While
 many files are written, the changes wait in cfs/io/history_backlog.py until the writers pause or the history is read.
-The store never waits for the history and does not depend on it. If more is overwritten than can be recorded, or if
-writing fails, the history has a gap, which it reports.
+The store never waits for the history and does not depend on it. If files are overwritten too fast to be recorded, or if
+recording fails, the history reports a gap.
 
     history = History(path, log)
-    history.start(loop, replica)      # after the store has been loaded
+    history.start(loop, revision, loaded)    # after the store has been loaded
     history.on_tree_changed(event)
-    history.stop()                    # in the loop
-    history.close()                   # blocking; writes the collected changes first
+    history.stop()                           # in the loop
+    history.close()                          # blocking; writes the collected changes first
 """
 
 from __future__ import annotations
@@ -168,7 +168,10 @@ class History:
             self._writes = None
 
     def close(self) -> None:
-        """Write the collected changes, and record the backlog, which an older version would ignore. Blocks."""
+        """Write the collected changes and the backlog to the database, and close it. Blocks.
+
+        The backlog is written now because an older version of clusterd would ignore it.
+        """
         self.stop()
         self._write_collected()
         self._run(partial(self._record_backlog, seconds=_CLOSING))
@@ -204,7 +207,7 @@ class History:
     # --- the worker thread ---------------------------------------------------------------------------------------
 
     def _write(self, batches: list[HistoryBatch], busy: bool, database: HistoryDatabase) -> None:
-        """Add changes to the backlog if the tree is busy or earlier ones wait there. Otherwise, record them."""
+        """Add changes to the backlog if the tree is busy or the backlog is not empty; else write to the database."""
         backlog = self._open_backlog()
         if busy or backlog:
             size = size_of(batches)
@@ -216,9 +219,9 @@ class History:
         _record(database, batches)
 
     def _record_backlog(self, database: HistoryDatabase, seconds: float = math.inf, rests: bool = False) -> None:
-        """Record the waiting changes for about `seconds`.
+        """Move changes from the backlog to the database, for at most about `seconds`.
 
-        rests: leave most of the time to other programs, because no reader or shutdown is waiting.
+        rests: pause often to leave the CPU to other programs. Use this if no reader or shutdown is waiting.
         """
         end = time.monotonic() + seconds
         while self._open_backlog() and time.monotonic() < end:
@@ -238,7 +241,7 @@ class History:
         return log_failure(self._worker.submit(partial(self._try, write)))
 
     def _try(self, write: Callable[[HistoryDatabase], None]) -> None:
-        """Write something. After an error, the changes are missing, and the next write records a gap."""
+        """Call `write` with the database. On an error, its changes are lost, and the next write records a gap."""
         try:
             self._call(write)
         except _ERRORS as error:
@@ -250,7 +253,7 @@ class History:
             self._failed = False
 
     def _call(self, action: Callable[[HistoryDatabase], _T]) -> _T:
-        """Use the database, and open it if necessary. Delete it if it is damaged or has an unknown format."""
+        """Call `action` with the database, opening it if necessary. Delete a damaged or unknown-format database."""
         try:
             if self._database is None:
                 if not self._path.exists():  # an operator may have deleted it

@@ -1,10 +1,10 @@
-"""Keeps changes on disk that wait to be recorded in the history's database.
+"""Queues changes on disk until they are recorded in the history's database.
 
 Recording a version updates two indexes and writes several pages twice. Appending it to a file costs a fraction of that.
 While many files are written, their changes therefore wait here, so that the history does not slow the writers down.
 
-A directory contains one file for each `add`, named by its first revision. docs/internals/store-format.md has the
-format. The files are not synced. One that is lost or damaged leaves a gap in the history.
+Each `add` creates one file in the backlog's directory, named after its first revision. docs/internals/store-format.md
+has the format. The files are not synced. A lost or damaged file leaves a gap in the history.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class HistoryBacklog:
         return min(MAX_BYTES, (used + shutil.disk_usage(self._directory.parent).free) // 8) - used
 
     def add(self, batches: Sequence[HistoryBatch]) -> None:
-        """Append changes that follow the waiting ones."""
+        """Append changes to the backlog. They must be newer than the changes that are already queued."""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         path = self._directory / f"{batches[0].first:020d}.changes"
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -90,7 +90,8 @@ class HistoryBacklog:
     def remove_oldest(self) -> None:
         """Remove the oldest file.
 
-        An empty backlog is synced, because the history may then be rewound, and its revisions used for other changes.
+        If the backlog is now empty, sync its directory. The history may be rewound next and reuse these revisions, so
+        the removed files must not reappear after a crash.
         """
         self._files[0][0].unlink(missing_ok=True)
         self._files.popleft()
@@ -119,7 +120,7 @@ def _encode(batches: Sequence[HistoryBatch]) -> Iterator[bytes]:
 
 
 def _items_of(batches: Sequence[HistoryBatch]) -> Iterator[object]:
-    """Yield the items of a file. A large content is split, because copying it would block all other threads."""
+    """Yield the items to encode in a backlog file. Large contents are split, because one large copy blocks threads."""
     for batch in batches:
         yield _BATCH, batch.first, batch.last
         for until, one in batch.replaced:

@@ -3,9 +3,9 @@
 Only versions that are no longer in the tree are stored. A new file therefore costs nothing, and the current versions
 come from the tree itself.
 
-    versions   one row per entry that was changed or removed: it was in the tree from `revision` until before `until`
-    moves      one row per rename and removal, which the versions alone do not explain
-    gaps       revisions whose changes are missing: not recorded, received in one step, or deleted because of their age
+    versions   one row per entry that was changed or removed; it was in the tree from `revision` to `until` - 1
+    moves      one row per rename or removal, because these cannot be derived from `versions`
+    gaps       revisions whose changes are missing: not recorded, skipped by a resync, or deleted because of their age
     meta       the last revision recorded
 
 The file may be lost or damaged without harm to the store. It is written without waiting for the disk.
@@ -142,10 +142,10 @@ class HistoryDatabase:
     # --- recording -----------------------------------------------------------------------------------------------
 
     def write(self, batch: HistoryBatch, now: int, rests: bool = True) -> None:
-        """Record consecutive changes. Those that were recorded before are ignored.
+        """Record consecutive changes. Changes that have already been recorded are ignored.
 
         now:   Unix time in seconds, for deleting old versions.
-        rests: leave most of the time to other programs, unless the batch is large.
+        rests: pause often to leave the CPU to other programs, unless the batch is large.
         """
         if batch.last <= self.revision:
             return
@@ -162,7 +162,7 @@ class HistoryDatabase:
             self._set_revision(batch.last)
 
     def resume(self, revision: int) -> None:
-        """Continue with the tree as it is after a start.
+        """Align the history with the tree after a start: delete later changes, or record a gap for missing ones.
 
         revision: the tree's revision. Later changes will be applied again, because they were not yet known to be
                   committed.
@@ -359,13 +359,14 @@ class HistoryDatabase:
         return self._sql.execute(sql, (first, last)).fetchone() is not None
 
     def at(self, path: str, revision: int, live: Collection[Entry], after: str = "") -> tuple[list[Entry], bool]:
-        """Return an entry and everything below it as they were at a revision, sorted by path, and True if more follow.
+        """Return a page of the entries at or below `path` as of a revision, sorted by path, and True if more follow.
 
-        If the entry had another name then, it is returned with that name.
+        If `path` had another name at that revision, the entries are returned under that name.
 
-        revision: any later revision than the latest one means the current state.
+        revision: a value above the latest revision selects the current state.
         after:    return only paths that sort after this one.
-        Raises NoSuchEntry if there was no such entry, and Refused if this is unknown.
+
+        Raises NoSuchEntry if the entry did not exist, and Refused if the history of that revision is incomplete.
         """
         revision = min(revision, self.latest)
         name, upper = path, _LAST

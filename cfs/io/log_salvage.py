@@ -1,7 +1,7 @@
 """Reads what remains of a damaged log (cfs/io/logfile.py). Nothing is changed on disk.
 
-Unreadable frames are skipped. A single flipped bit in a frame or header is corrected, because the CRC-32 shows its
-place. Nothing here is trusted by itself: `LogRemains.following` returns only records that match the chain.
+Unreadable frames are skipped. A single flipped bit in a frame or header is corrected, because the CRC-32 reveals its
+position. Salvaged records are not trusted on their own: `LogRemains.following` verifies the chain hash of each one.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class LogRemains:
     unproven: set[int] = field(default_factory=set)
 
     def intact(self) -> list[LogRecord]:
-        """Return the records that match the CRC of their frame, or the chain of the previous record."""
+        """Return the records that are verified, either by their frame's CRC or by their chain hash."""
         return [
             record
             for previous, record in zip([START, *(one.position for one in self.records)], self.records, strict=False)
@@ -44,7 +44,7 @@ class LogRemains:
         ]
 
     def following(self, position: LogPosition) -> list[LogRecord]:
-        """Return the records that continue the chain from `position` without a gap."""
+        """Return the consecutive records after `position`, up to the first gap or wrong chain hash."""
         found = []
         for record in self.records:
             if record.index > position.index:
@@ -55,7 +55,7 @@ class LogRemains:
         return found
 
     def is_stale(self, records: list[LogRecord]) -> bool:
-        """Return True if these records cannot be the log's next ones, but are a misplaced copy of earlier ones."""
+        """Return True if `records` are a misplaced copy of earlier records, rather than the log's continuation."""
         if not self.records or records[0].index > self.records[-1].index:
             return False
         return self.end is not None or records[-1] in self.records
@@ -123,7 +123,7 @@ def _read_blocks(path: Path) -> bytearray:
 
 
 def _correct_head(data: bytearray) -> tuple[LogPosition, int] | None:
-    """Return what `read_head` would, if one flipped bit explains why it failed."""
+    """Parse a damaged segment header by correcting a single flipped bit. Return the result of `read_head`, or None."""
     for bit in range(8 * min(HEAD_BYTES, len(data))):
         head = data[:HEAD_BYTES]
         head[bit // 8] ^= 1 << bit % 8
@@ -133,7 +133,7 @@ def _correct_head(data: bytearray) -> tuple[LogPosition, int] | None:
 
 
 def _correct_frame(data: bytearray, start: int, seed: int) -> Frame | None:
-    """Return the frame at `start`, if one flipped bit explains why it is broken."""
+    """Repair the frame at `start` by correcting a single flipped bit in `data`. Return the frame, or None."""
     if len(data) - start < FRAME.size:
         return None
     for bit in (*_find_flipped_bit(data, start, seed), *range(8 * start, 8 * (start + CHECKED_FROM))):
@@ -145,7 +145,7 @@ def _correct_frame(data: bytearray, start: int, seed: int) -> Frame | None:
 
 
 def _find_flipped_bit(data: bytearray, start: int, seed: int) -> list[int]:
-    """Return the number of the bit in `data` whose flip would make a frame match its CRC; none if there is none."""
+    """Return a list with the offset of the bit in `data` whose flip would make the frame match its CRC, or []."""
     magic, flags, length, check, _, _ = FRAME.unpack_from(data, start)
     first, end = start + CHECKED_FROM, start + FRAME.size + length
     if magic != MAGIC or end > len(data):

@@ -25,7 +25,7 @@ def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage
     """Open the store. Return the generation to write to, the marker, and the image for the replica.
 
     The generation is None if nothing may be appended to the store. Steps interrupted by a crash are completed. CURRENT
-    is restored if there is only one generation, and a damaged generation is replaced if the rest of it proves that
+    is restored if there is only one generation. A damaged generation is replaced if its readable parts prove that
     nothing is lost. Nothing else is changed. Raises OSError if the directory itself cannot be read or written, and
     StoreTooNew if a newer version of clusterd has raised the store's level (cfs/limits.py).
     """
@@ -58,7 +58,7 @@ def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage
 
 
 def _find_confusion(current: int | None, existing: list[int], marker: Marker | None) -> str:
-    """Return why it is unclear which generation was in use; "" if it is clear."""
+    """Return a message if it is unclear which generation was in use; otherwise ""."""
     if current is None:
         return "CURRENT is missing or damaged, and there are several generations"
     if current not in existing:
@@ -69,7 +69,7 @@ def _find_confusion(current: int | None, existing: list[int], marker: Marker | N
 
 
 def _find_rollback(marker: Marker | None, number: int, image: StoreImage) -> str:
-    """Return a sentence if the store ends before its marker; otherwise ""."""
+    """Return a message if the store ends before the log position in its MARKER file; otherwise ""."""
     if marker is None or Marker(number, image.end).order >= marker.order:
         return ""
     was, now = marker.position, image.end
@@ -137,7 +137,10 @@ def _salvage(root: Path, number: int) -> StoreImage:
 def _repair(
     root: Path, number: int, marker: Marker | None, image: StoreImage
 ) -> tuple[Generation | None, Marker | None, StoreImage]:
-    """Replace a damaged generation by its complete image, and quarantine it. Return the same as `open_store`."""
+    """Build a new generation from the complete salvaged `image`, and quarantine the damaged generation.
+
+    Return the generation, the marker and the image, as `open_store` does.
+    """
     request = ReplaceStore(0, image.state, image.position, image.lineage, image.tail, image.commit_index)
     described = describe_damaged(root, f"gen-{number}", f"{image.message}; repaired without loss")
     try:
@@ -156,7 +159,7 @@ def _repair(
 
 
 def open_database(path: Path, only_read: bool = False) -> tuple[Database, DatabaseContent]:
-    """Open and verify a database. Raises DatabaseDamaged, or StoreTooNew if it is intact."""
+    """Open and verify a database. Raises DatabaseDamaged, or StoreTooNew if it needs a newer version of clusterd."""
     if not path.exists():
         raise DatabaseDamaged(f"{path.name} is missing")
     try:
@@ -171,7 +174,7 @@ def open_database(path: Path, only_read: bool = False) -> tuple[Database, Databa
 
 
 def read_log_or_damage(directory: Path) -> tuple[RecoveredLog, int]:
-    """Return the same as `read_log`. A missing log and an unreadable block count as damage."""
+    """Call `read_log`, but report a missing log or an unreadable block as damage instead of raising OSError."""
     try:
         return read_log(directory)
     except FileNotFoundError:
@@ -183,7 +186,7 @@ def read_log_or_damage(directory: Path) -> tuple[RecoveredLog, int]:
 
 
 def find_mismatch(loaded: DatabaseContent, found: RecoveredLog) -> str:
-    """Return a sentence if the tree's position is not in this log; otherwise ""."""
+    """Return a message if the log does not contain the database's log position; otherwise ""."""
     position, first = loaded.position, found.first
     if not first.index <= position.index <= found.end.index:
         return f"the tree is at index {position.index}, but the log covers {first.index + 1} to {found.end.index}"

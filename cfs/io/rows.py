@@ -1,7 +1,7 @@
 """Inserts files into SQLite without delaying other threads.
 
-Small files share a statement, because this thread competes for the interpreter lock after each one. Large files are
-inserted in parts, because no other thread can run while SQLite copies a bound value.
+Several small files are inserted by one statement, because the thread competes for the interpreter lock after each
+statement. Large files are inserted in parts, because no other thread can run while SQLite copies a bound value.
 """
 
 from __future__ import annotations

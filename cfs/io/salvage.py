@@ -1,7 +1,7 @@
 """Collects everything that is readable in a damaged generation, and describes what may be missing.
 
-The tree comes from the database if that matches its digest, or else from the log if that reaches back to the first
-record. Log records are added as far as they continue the chain. If neither source is complete, the tree is pieced
+The tree comes from the database if the database matches its digest, or else from the log if the log starts at the first
+record. Later log records are added while their chain hashes match. If neither source is complete, the tree is pieced
 together from the rows that match their checksums and from the log. Only an operator may accept such a tree.
 """
 
@@ -32,7 +32,7 @@ _NAMED = 5  # paths in a sentence
 class Salvage:
     """The readable content of a damaged generation.
 
-    image:    DAMAGED. Its `loss` is empty if it is proven to be everything that the generation had.
+    image:    the salvaged store, with health DAMAGED. Its `loss` is empty if it is proven to be complete.
     stranded: readable records that the image lacks, because they follow a gap in the log.
     """
 
@@ -71,7 +71,7 @@ def salvage(generation: Path, origin: Lineage | None) -> Salvage:
 def salvage_database(path: Path, records: Iterable[LogRecord] = ()) -> DatabaseRemains:
     """Return the readable parts of a database, which need not exist. Raises StoreTooNew.
 
-    records: their writes may contain the content of a damaged row.
+    records: log records whose writes may supply the content of a damaged row.
     """
     spare = {name: bytes(one.data) for name, one in entries_written(records).items() if one.data is not None}
     try:
@@ -89,7 +89,7 @@ def _continue(base: DatabaseContent, log: LogRemains) -> StoreImage:
 
 
 def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
-    """Return an image whose tree lacks entries, so that it equals no other node's tree."""
+    """Build a partial image from the intact rows and the log. Its tree lacks entries, so it matches no other node's."""
     if database.content is not None:
         base = database.content
         what = _name(database.lost) if database.lost else "some files"
@@ -104,7 +104,7 @@ def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
 
 
 def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
-    """Return the intact rows and the log's writes as one state, because the position of the rows is unknown."""
+    """Merge the intact rows and the log's writes into one state, for a database whose log position is unreadable."""
     records = log.intact()
     position = records[-1].position if records else log.end or START
     revision = max([position.index, *(entry.revision for entry in database.entries.values())])
@@ -128,7 +128,8 @@ def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
 def _add_parents(state: StateImage, paths: list[str]) -> None:
     """Add the missing directories above these paths.
 
-    They get unused revisions if there are any. New ones would make the conditions of the later writes fail.
+    The directories reuse free revision numbers where possible. Raising the tree's revision would make later conditional
+    writes in the log fail.
     """
     used = {entry.created for entry in state.entries.values()}
     unused = (number for number in count(1) if number not in used)

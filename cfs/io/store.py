@@ -158,7 +158,7 @@ class Store:
     def submit(self, request: DiskRequest) -> None:
         """Queue a request. Never blocks.
 
-        A commit mark does not wake a worker that has just appended something, because the next append may follow soon.
+        A MarkCommit is held back if the worker has just appended records, because the next append may follow soon.
         """
         if isinstance(request, MarkCommit):
             self._held_marks.append(request)
@@ -542,7 +542,7 @@ def _check_repair(request: ReplaceStore, old: Generation | None) -> str:
 
 
 def _error_text(problem: Exception) -> str:
-    """Describe a failure of the disk. Log the traceback of an exception that no disk causes."""
+    """Return the message for a disk failure. Log the traceback if the exception indicates a bug instead."""
     if not isinstance(problem, OSError | sqlite3.Error | ClusterError):
         log_exception("store: internal error, treated as a failure of the disk", problem)
     text = problem.strerror if isinstance(problem, OSError) and problem.strerror else str(problem)

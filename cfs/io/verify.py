@@ -1,7 +1,7 @@
 """Reads the files of a running store back from the disk, with the same checks as at startup. Nothing is changed.
 
-The daemon runs this as a separate program, so that it costs the ring neither time nor locked memory. Meanwhile the log
-may grow, but no other file may change.
+The daemon runs this module as a separate process, so that the check neither delays the ring nor uses locked memory.
+During the check, the log may grow, but no other file may change.
 
     python -m cfs.io.verify DIRECTORY INDEX         prints {"damage": SENTENCE}; the sentence is empty if there is none
 """
@@ -59,7 +59,7 @@ def find_damage(root: Path, index: int) -> str:
 
 
 def _reload(path: Path) -> None:
-    """Replace the cached content of a file with that on the disk, slowly. The checks will notice any error again."""
+    """Drop a file from the page cache and reread it at a limited rate. Errors are left to the later checks."""
     with suppress(OSError), path.open("rb", buffering=0) as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         for _ in range(0, os.fstat(file.fileno()).st_size, _PIECE):

@@ -1,13 +1,13 @@
 """Defines the replica's disk requests, and the store image that is read from disk at startup.
 
 The replica issues requests as events (`next_event`). cfs/io/store.py executes them in order; in the simulator,
-tests/sim/disk.py does. Each request except MarkCommit is answered once, with its receipt and an error
-(`Replica.on_persisted`). If the error is None, the request and every append before it are on disk. Otherwise, the error
-is a sentence, and no part of the request can be relied on. A Checkpoint may be answered after appends that were
-requested later.
+tests/sim/disk.py does. Each request has a number, its receipt. Each request except MarkCommit is answered once, with
+its receipt and an error (`Replica.on_persisted`). If the error is None, the request and every append before it are on
+disk. Otherwise, the error is a message, and no part of the request can be relied on. A Checkpoint may be answered after
+appends that were requested later.
 
 While a disk is failing (full, read-only, I/O error), every request fails. Receipt 0, which no request uses, reports the
-first failure with a sentence and the recovery with None. During that time, the log on disk still ends where the last
+first failure with a message and the recovery with None. During that time, the log on disk still ends where the last
 successful answer left it, and the replica appends from there.
 
 A working disk can also reject a single request. For example, the records may not follow the log's end, a truncation

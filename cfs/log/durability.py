@@ -131,7 +131,7 @@ class DurabilityTracker:
         return receipt
 
     def repair_store(self, request: ReplaceStore, now: float) -> None:
-        """Request a new copy of the store that ends at `requested`. Appends continue behind it."""
+        """Request a new copy of the store that ends at `requested`. Later appends need not wait for the answer."""
         receipt = self._next_receipt()
         self.repairing = True
         self.rewrites += 1
@@ -151,7 +151,7 @@ class DurabilityTracker:
         self._enqueue(receipt, Checkpoint(receipt, delta, position, lineage), 0, now)
 
     def probe(self, now: float) -> None:
-        """Request a probe, unless one is pending or the disk is known not to work."""
+        """Request a test write, unless one is pending, the disk is unavailable or the store is being replaced."""
         if not self.is_unavailable(now) and not self.replacing and self.pending_since(ProbeDisk) is None:
             receipt = self._next_receipt()
             self._enqueue(receipt, ProbeDisk(receipt), 0, now)

@@ -101,9 +101,9 @@ class ReplicatedLog:
         return record
 
     def _add(self, record: LogRecord) -> None:
-        """Append a record whose chain is known to be correct.
+        """Append a record whose chain hash is known to be correct.
 
-        Checking the chain again would account for half the cost of a small write.
+        Checking the hash again would account for half the cost of a small write.
         """
         if record.kind is RecordKind.EPOCH:
             epoch = EpochRecord.decode(record.body)
@@ -184,9 +184,9 @@ class ReplicatedLog:
 
     @property
     def origin(self) -> RingId:
-        """The ring on which the empty tree was created, or NO_RING. It identifies this history.
+        """The id of the ring on which the empty tree was created, or NO_RING. This id identifies the log's history.
 
-        It is stored as the first epoch, with first index 0 and no log record.
+        The origin is stored as the first epoch, with first index 0 and no log record.
         """
         return self._epochs[0].ring_id if self._epochs else NO_RING
 
@@ -230,9 +230,9 @@ class ReplicatedLog:
         return found
 
     def proof_of(self, node: NodeId, on_disk: int) -> Proof:
-        """Return the newest epoch up to index `on_disk` that names `node` as a holder.
+        """Return the era and ring of the newest epoch up to index `on_disk` that lists `node` as a holder.
 
-        Epochs of local mode and other narrow epochs prove nothing: others may have acknowledged writes meanwhile.
+        Narrow epochs, including those of local mode, are skipped: other nodes may have acknowledged writes meanwhile.
         """
         for epoch in reversed(self._epochs):
             if epoch.first_index <= on_disk and node in epoch.holders and epoch.kind is not EpochKind.NARROW:

@@ -1,8 +1,8 @@
 """Defines log records, and the lineage of a log: its epochs and its voter set.
 
-A record's chain is the SHA-256 of its predecessor's chain and the record itself. Two logs with the same chain at one
-index are therefore identical up to that index. On disk, records are stored in checksummed frames (cfs/io/logfile.py);
-on the ring, they are sent in sealed datagrams.
+A record's chain hash (`chain`) is the SHA-256 of its predecessor's chain hash and the record itself. Two logs with the
+same chain hash at one index are therefore identical up to that index. On disk, records are stored in checksummed frames
+(cfs/io/logfile.py); on the ring, they are sent in sealed datagrams.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _KINDS = {int(kind): kind for kind in RecordKind}
 
 @dataclass(frozen=True, slots=True)
 class LogPosition:
-    """A position in a log: the record at `index`, its epoch and its chain.
+    """A position in a log: the index, epoch and chain hash of one record.
 
     START is the position before the first record.
     """
@@ -85,7 +85,7 @@ class LogRecord:
         return cls(index, epoch, kind, body, chain_of(previous.chain, index, epoch, kind, body))
 
     def follows(self, previous: LogPosition) -> bool:
-        """Return True if this is the next record after `previous`. The chain is recomputed."""
+        """Return True if this is the next record after `previous`. The chain hash is recomputed and compared."""
         return self.index == previous.index + 1 and self.chain == chain_of(
             previous.chain, self.index, self.epoch, self.kind, self.body
         )
@@ -100,7 +100,7 @@ class LogRecord:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> LogRecord:
-        """Decode a record. Raises WireError. The chain is not checked (see `follows`)."""
+        """Decode a record. Raises WireError. The chain hash is not checked (see `follows`)."""
         if not _HEAD.size <= len(data) <= _HEAD.size + MAX_BODY:
             raise WireError(f"log record: {len(data)} bytes, expected {_HEAD.size} to {_HEAD.size + MAX_BODY}")
         index, seq, rep, incarnation, kind, chain = _HEAD.unpack_from(data)
@@ -111,13 +111,13 @@ class LogRecord:
 
 
 def chain_of(previous: bytes, index: int, epoch: RingId, kind: RecordKind, body: bytes) -> bytes:
-    """Return a record's chain: the SHA-256 of the previous chain, the record's head and its body."""
+    """Return a record's chain hash: the SHA-256 of the previous chain hash, the record's header and its body."""
     head = _CHAINED_HEAD.pack(index, epoch.seq, epoch.rep, epoch.incarnation, kind)
     return hashlib.sha256(b"".join((previous, head, body))).digest()
 
 
 def highest_level(records: Iterable[LogRecord]) -> int:
-    """Return the highest level to which these records raise the store; 0 if they do not raise it."""
+    """Return the highest store level (cfs/limits.py) that a RAISE operation in these records sets; 0 if none does."""
     raising = (one.body for one in records if one.kind is RecordKind.OPERATION and one.body[1] == Kind.RAISE)
     return max((int.from_bytes(Operation.decode(body).data) for body in raising), default=0)
 

@@ -1,11 +1,11 @@
 """Decides which entries of a node's log are kept, so that a flood displaces only entries of its own kind.
 
-The entries of one user with one tag form a share. Shares belong to pools of fixed sizes: one for root and the daemon,
+The entries of one user with one tag form a *share*. Shares belong to pools of fixed sizes: one for root and the daemon,
 one for all other users, and one for long entries, which only root can write. A full pool drops the oldest entry of
 its largest share.
 
-Sizes are numbers of entries, not bytes. Only then is the result independent of the order of arrival, and an entry that
-has been dropped is dropped again at once if it returns.
+Sizes are counted in entries, not bytes. This makes the result independent of the order of arrival. It also ensures that
+a dropped entry is dropped again at once if it is received again.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ StoredEntry = tuple[int, NodeId, bytes]
 
 
 class Pool:
-    """Shares that together have at most `limit` entries."""
+    """A group of shares that together hold at most `limit` entries. A share holds one user's entries with one tag."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -37,7 +37,7 @@ class Pool:
         self._shares: dict[tuple[bytes, bytes], list[StoredEntry]] = {}  # each sorted
 
     def add(self, key: tuple[bytes, bytes], entry: StoredEntry, most: int) -> StoredEntry | None:
-        """Add an entry to a share of at most `most` entries. Return the entry that is dropped for it, if any."""
+        """Add an entry to the share `key`, which holds at most `most` entries. Return the evicted entry, if any."""
         share = self._shares.setdefault(key, [])
         insort(share, entry)
         if len(share) <= most:
@@ -53,13 +53,13 @@ class Pool:
 
 
 class Shares:
-    """The pools of one node's log."""
+    """The three pools that limit one node's log entries: for root, for other users, and for long entries."""
 
     def __init__(self) -> None:
         self._root, self._users, self._long = Pool(ROOT_ENTRIES), Pool(USER_ENTRIES), Pool(LONG_ENTRIES)
 
     def add(self, entry: StoredEntry) -> StoredEntry | None:
-        """Add a valid entry. Return the entry that is dropped for it, which may be the same one, or None."""
+        """Add a valid entry. Return the evicted entry, which may be the new entry itself, or None."""
         data = entry[2]
         at = NAMES + 1 + data[NAMES]
         user, tag = data[NAMES + 1 : at], data[at + 1 : at + 1 + data[at]]

@@ -57,7 +57,7 @@ class ValueUpdate:
 class LogEntries:
     """Encoded log entries of `node`.
 
-    floor: the sender has dropped this node's entries up to this number.
+    floor: the number up to which the sender has dropped entries of `node`. This version always sends 0 and ignores it.
     """
 
     node: NodeId

@@ -146,7 +146,7 @@ class NodeStatus(Service):
         self.has_output = True
 
     def update_value(self, key: str, data: bytes, now: float) -> None:
-        """Set one of the daemon's own values, if it has changed. It stays unset while others use up all the space."""
+        """Set one of the daemon's own values if it has changed. Do nothing if the node's values are at their limit."""
         known = self.get_value(self.me, key)
         if data != (b"" if known is None else known.data):
             with suppress(Refused):
@@ -242,11 +242,14 @@ class NodeStatus(Service):
             self.events.extend(ValueChanged(sender, key) for key in values.finish_snapshot())
 
     def _keeps_log(self, node: NodeId) -> bool:
-        """Return True if entries of this node are accepted. Until the next barrier, all copies must fit."""
+        """Return True if log entries of `node` are accepted.
+
+        The limit on unconfigured nodes leaves room for all members' copies until the next barrier drops old logs.
+        """
         return node in self.values or node in self.log.node_logs or len(self.log.node_logs) < 2 * MAX_RING_MEMBERS
 
     def _drop_old_logs(self) -> None:
-        """Keep the logs of the removed nodes that have written last. All members drop the same ones."""
+        """Drop the logs of removed nodes, except those with the newest entries. All members drop the same logs."""
         logs = self.log.node_logs
         removed = sorted(logs.keys() - self.values.keys(), key=lambda node: (logs[node].last_number, node))
         kept = min(MAX_REMOVED, max(0, MAX_RING_MEMBERS - len(self.values)))  # a message has no more rows

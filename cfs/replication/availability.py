@@ -91,7 +91,10 @@ class Availability:
         return f"waiting for {name_nodes(waiting)} to save the same state to disk"
 
     def _only_holders(self) -> tuple[NodeId, ...]:
-        """Return the holders in the arbiter's record, if no other member can prove that it has their writes."""
+        """Return the nodes that the arbiter has recorded as holding the newest writes.
+
+        The result is empty if there is no record, or if another member can prove that it has these writes too.
+        """
         answer, reports = self.session.device.answer, self.session.primary.reports
         if answer is None:
             return ()
@@ -100,9 +103,9 @@ class Availability:
         return record.holders if proven.issubset(record.holders) else ()
 
     def missing_writes(self) -> str | None:
-        """Return why an absent or lost store may have newer writes than all members, in one sentence; "" if none has.
+        """Return a sentence that explains why an absent or lost store may have newer writes than all members.
 
-        Return None while the members are still comparing their stores.
+        Return "" if no such store can have newer writes, and None while the members are still comparing their stores.
         """
         primary = self.session.primary
         choice = primary.choice

@@ -66,10 +66,10 @@ class CatchUp:
 
     @property
     def excluded(self) -> bool:
-        """True if this node's lost store must wait for a data majority.
+        """True if this node's lost store must not be resynced until a data majority is present.
 
-        If the store were resynced in a narrow primary, it would later count as good, even though it might lack writes
-        that it once had.
+        A store resynced without a data majority (in a narrow primary) would later be trusted, even though it might lack
+        writes that it once had.
         """
         choice = self._primary.choice
         return choice is not None and choice.kind is EpochKind.NARROW and self.me in choice.lost
@@ -117,7 +117,7 @@ class CatchUp:
         self._send(self._need)
 
     def keep_record(self, kind: RecordKind, body: bytes) -> None:
-        """Keep a record logged while this node has not caught up."""
+        """Buffer a record that was logged while this node is catching up. Restart the transfer on overflow."""
         if self.kept is not None and not self.kept.keep(kind, body):
             self._logger.warning("store: too many writes while catching up: starting over")
             self.restart()
@@ -128,7 +128,7 @@ class CatchUp:
         self._requested = self.complete = False
 
     def take_kept(self) -> list[tuple[RecordKind, bytes]]:
-        """Remove and return the kept records to append in this turn. Once none are left, this node has caught up."""
+        """Remove and return the next batch of buffered records. Once none are left, this node has caught up."""
         kept = self.kept.take_records(turns.ENTRIES) if self.kept is not None else []
         if self.kept is None or not self.kept.records:
             self.caught_up = True
@@ -186,7 +186,7 @@ class CatchUp:
         self.run_turn(now)  # one turn is usually enough
 
     def on_chunk(self, sender: NodeId, chunk: wire.Chunk, now: float) -> bool:
-        """Handle a chunk. Return True if only the kept records remain to be appended."""
+        """Handle a chunk of a transfer. Return True if only the buffered records (`kept`) remain to be appended."""
         primary, receiver = self._primary, self._receiver
         if chunk.number != primary.transfer_number or sender != primary.source:
             return False

@@ -1,7 +1,7 @@
 """Predicts whether the store would accept writes in a smaller ring, by running the code that opens a primary.
 
-The rules are not repeated here. The remaining members report what the open primary knows about their stores, and those
-that are ready now become ready again. A member that is not ready now is not counted on.
+This module does not duplicate the rules. It builds the remaining members' reports from the state of the open primary.
+It assumes that members that are ready now become ready again, and that all other members do not.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ class StoreForecast:
     log: ReplicatedLog = field(compare=False)
 
     def kind(self, node: NodeId, votes: int) -> tuple[object, ...]:
-        """Return a value that is equal for members whose stores differ at most in their votes.
+        """Return a key for grouping equivalent members: those whose stores differ at most in their votes.
 
-        votes: the member's votes in the ring. Stores with other votes than these are not comparable.
+        votes: the member's quorum votes. If a voter set gives the member a different number, the votes become part of
+               the key.
         """
         active, pending = self.sets
         store = next(each for each in self.stores.nodes if each.node == node)
@@ -52,7 +53,7 @@ class StoreForecast:
         return other_votes, node in self.ready, node in self.failed_disks, store.good, store.era, store.ring
 
     def stores_in(self, members: tuple[NodeId, ...]) -> Stores:
-        """Return what a ring of these members would report to the arbiter."""
+        """Return the store states that a ring of these members would report to the arbiter."""
         primary = self._next_primary(members, ())
         assert primary.choice is not None
         stores = reported_stores(primary, primary.choice.voter_sets)

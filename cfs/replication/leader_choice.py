@@ -88,7 +88,7 @@ def format_nodes(nodes: Iterable[NodeId]) -> str:
 
 
 def name_nodes(nodes: Iterable[NodeId]) -> str:
-    """Return the nodes as text after their noun: `node 1` or `nodes 1, 2, 5`."""
+    """Return the nodes as text with a leading noun: `node 1` or `nodes 1, 2, 5`."""
     listed = sorted(nodes)
     return f"{'node' if len(listed) == 1 else 'nodes'} {format_nodes(listed)}"
 
@@ -144,7 +144,7 @@ def _has_good_store(reports: dict[NodeId, Report]) -> bool:
 
 
 def _drop_local_mode_stores(good: dict[NodeId, Report]) -> set[RingId]:
-    """Remove stores created in local mode if the cluster has another tree. Return their origins."""
+    """Remove the stores created in local mode from `good`, unless no other store exists. Return their origins."""
     local = {node: report.origin for node, report in good.items() if began_in_local_mode(report)}
     if len(local) == len(good):
         return set()
@@ -180,7 +180,7 @@ def _choose_first_start(members: tuple[NodeId, ...], reports: dict[NodeId, Repor
 
 
 def _drop_rolled_back(good: dict[NodeId, Report]) -> frozenset[NodeId]:
-    """Remove stores that lack writes they once had on disk, according to other members. Return their nodes."""
+    """Remove from `good` the stores that have lost writes, according to other members. Return their node ids."""
     behind = frozenset(
         node
         for witness in good.values()
@@ -333,11 +333,11 @@ def _describe_primary(
 
 
 def local_mode_ring(last: RingId, me: NodeId, ring: RingId) -> RingId:
-    """Return the name of the next local-mode epoch: the name of `last` with a higher incarnation.
+    """Return the ring id for the next local-mode epoch: `last` with a higher incarnation.
 
     last: the newest epoch in this node's log.
     ring: the current configuration, in which this node is alone. Its incarnation is random. Therefore, two nodes, or
-        two runs from the same disk, use different names even if they continue from the same epoch.
+        two runs from the same disk, use different ids even if they continue from the same epoch.
     """
     if last == NO_RING:
         return RingId(0, me, max(1, ring.incarnation))

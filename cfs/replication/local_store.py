@@ -1,4 +1,4 @@
-"""Holds this node's copy of the store: the tree, the log, how much of both is on disk, and whether the copy counts.
+"""Holds this node's copy of the store: the tree, the log, how much of both is on disk, and the copy's health.
 
 Invariants between any two calls:
     state.index <= min(committed, durability.on_disk)    visible = committed, and in this node's log on disk
@@ -178,7 +178,7 @@ class LocalStore:
         return self.state.scrub(self._scrubber)
 
     def mark_lost(self, base: LogPosition, trouble: str = "") -> None:
-        """Mark this store as lost. Until it is resynced, it does not count and cannot be read.
+        """Mark this store as lost. Until it is resynced, it cannot be read and does not count toward a data majority.
 
         base:    the end of the leader's log. If this node's log ends at the same position, only the tree differs, and
                  the whole tree is transferred again.
@@ -327,14 +327,15 @@ class LocalStore:
         self._replace(TreeState(window=self._settings.outcomes), ReplicatedLog(START, lineage), 0, False, now, "")
 
     def adopt_own(self, log: ReplicatedLog, now: float) -> None:
-        """Replace a LOST store on disk by its own tree and `log`, which begins at the tree's index and is committed."""
+        """Rewrite a LOST store on disk from the tree in memory and `log`.
+
+        `log` must begin at the tree's index. All of its records are treated as committed.
+        """
         self._replace(self.state, log, log.end.index, True, now, f"{self.trouble}; recovered by an operator")
         self._quarantine = False  # the log need not report it: the operator has confirmed it
 
     def repair(self, damage: str, now: float) -> None:
-        """Write the store again from memory, because its files are damaged. Do nothing while the disk is busy with
-        anything but appends.
-        """
+        """Rewrite the store's damaged files from memory. Do nothing while any disk request but an append is pending."""
         state, log, durability = self.state, self.log, self.durability
         position = log.position_at(state.index)
         self.damage = damage

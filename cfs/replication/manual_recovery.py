@@ -2,20 +2,20 @@
 
 This is necessary if the majority is lost for good, or if two histories disagree. Without a primary, the chosen node
 appends two records to its own log: a *forced* epoch with the next era, and a voter set that contains only this node.
-The operator's decision commits both records. The usual rules do the rest: the higher era leads, members with other
-writes quarantine them, and the other members join the voter set as soon as their disks have the state. See
+The operator's decision commits both records. The usual rules then apply: the log with the higher era leads, and members
+with other writes quarantine them. The other members join the voter set as soon as their disks have the state. See
 docs/internals/store-protocol.md, "Recovery".
 
-The epoch is named after the ring number before the current one. Therefore, it sorts after every epoch in which this
+The epoch's id uses the ring number before the current one. Therefore, the epoch sorts after every epoch in which this
 node took part, and before every future epoch. An interrupted recovery has taken effect either completely or not at all.
 Repeating a recovery only raises the era again.
 
-A store that does not count (docs/reference/guarantees.md, S6) can be recovered too. Its files may be damaged, so its
+A damaged or rolled-back store (docs/reference/guarantees.md, S6) can be recovered too. Its files may be damaged, so its
 readable parts and the two records become a new store, which replaces the old one in one atomic step.
 
-A host that has left its cluster does the same at its first standalone start, because no other node is configured to
-hold its tree. However, the host keeps its era, because no operator has decided that its tree should replace the
-cluster's if the host ever returns.
+A host that has left its cluster appends the same two records at its first standalone start, because no other node is
+configured to hold its tree. However, the host keeps its era, because no operator has decided that its tree should
+replace the cluster's if the host ever returns.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ claims more could use up all eras, because nodes adopt the highest one."""
 
 
 def recovery_ring(ring: RingId, me: NodeId) -> RingId:
-    """Return the name of the epoch that a recovery on node `me` starts, before a primary opens on `ring`."""
+    """Return the id of the epoch that a recovery on node `me` starts. The id sorts just before `ring`."""
     return RingId(ring.seq - 1, MAX_NODE_ID + me, ring.incarnation)
 
 
@@ -67,9 +67,9 @@ def recovery_records(log: ReplicatedLog, ring: RingId, me: NodeId, era: int) -> 
 
 
 def recovered_log(store: LocalStore, ring: RingId, me: NodeId, era: int, origin: RingId) -> ReplicatedLog:
-    """Return the log with which the tree of a LOST store continues, including the two records of the recovery.
+    """Return the new log for a LOST store that is being recovered. The log ends with the two recovery records.
 
-    origin: that of the other members' stores, in case this one has lost its own; NO_RING if none has one.
+    origin: the origin of the other members' stores, used if this store has lost its own; NO_RING if none has one.
     """
     old, index = store.log, store.state.index
     epoch, voter_set = recovery_records(old, ring, me, era)
@@ -87,10 +87,10 @@ def recovered_log(store: LocalStore, ring: RingId, me: NodeId, era: int, origin:
 
 
 def best_copy(primary: Primary, me: NodeId) -> NodeId | None:
-    """Return the member on which a recovery loses least; None if no member has had a store.
+    """Return the member whose copy would lose the least data in a recovery; None if no member has had a store.
 
-    A complete tree is better than a partial one, and then the later log is better. In a tie, a store that counts is
-    better than a damaged one, and then the node `me`.
+    Copies are ranked by these criteria, in order: a complete tree over a partial one, a later log over an earlier one,
+    and a healthy store over a damaged one. In a tie, the node `me` wins.
     """
     good = primary.choice.good if primary.choice is not None else frozenset()
     origins = {report.origin for node, report in primary.reports.items() if node in good}
@@ -104,7 +104,7 @@ def best_copy(primary: Primary, me: NodeId) -> NodeId | None:
 
 
 def is_resync_coming(primary: Primary) -> bool:
-    """Return True if the members' LOST stores will be filled without an operator."""
+    """Return True if the members' LOST stores will be resynced automatically, without an operator."""
     choice = primary.choice
     if choice is None or choice.leader is None or primary.narrow:
         return False
@@ -144,7 +144,7 @@ def find_objection(me: NodeId, primary: Primary, store: LocalStore) -> str:
 
 
 def _find_objection_to_lost(me: NodeId, primary: Primary, store: LocalStore) -> str:
-    """Return the same as `find_objection`, for a store that does not count."""
+    """Return the reason this node's LOST store must not become authoritative, in one sentence; "" if there is none."""
     if is_resync_coming(primary):
         return "the other nodes are restoring this node's copy: there is nothing to recover"
     if primary.choice is not None and primary.choice.alarm:
@@ -190,12 +190,12 @@ class RecoverySurvey:
     alarm:     True if two histories disagree.
     why:       the reason for refusing writes now; "" if they are accepted.
     absent:    the voters that are not present.
-    gone:      the absent voters, and the present voters whose copies do not count.
-    outvoted:  True if `gone` may have acknowledged writes that no present copy has: a majority, or half of the votes if
-               the arbiter votes for other nodes.
-    ahead:     absent voters known to have had records on disk that this node lacks, also by the arbiter's record.
+    gone:      the absent voters, and the present voters whose copies are not reliable.
+    outvoted:  True if the nodes in `gone` may have acknowledged writes that no present copy has. For that they need a
+               majority, or half of the votes if the arbiter votes for other nodes.
+    ahead:     absent voters known to have had records on disk that this node lacks. The arbiter's record is one source.
     objection: see `find_objection`.
-    loss:      what this node's copy may lack because it is damaged; "" if it counts.
+    loss:      what this node's copy may lack because it is damaged; "" if the copy is healthy.
     """
 
     copies: tuple[MemberCopy, ...]
@@ -318,15 +318,18 @@ class ManualRecovery:
         return self._members is not None or self.adopting
 
     def claim(self, primary: Primary) -> RecoveryClaim | None:
-        """Return what the arbiter must record first; None if no quorum device is configured. Raises Refused."""
+        """Return the claim that the arbiter must record before a recovery; None without a quorum device.
+
+        Raises Refused.
+        """
         if not self._device.configured:
             return None
         return RecoveryClaim(self._next_era(primary), primary.ring, self._me)
 
     def _next_era(self, primary: Primary) -> int:
-        """Return an era above every known one. The arbiter may have recorded recoveries that were never completed.
+        """Return an era above every known one, including those of unfinished recoveries in the arbiter's record.
 
-        Raises Refused if these would be too many.
+        Raises Refused if the record implies more than MAX_UNFINISHED unfinished recoveries.
         """
         answer = self._device.answer
         known = max([self._store.log.era, *(report.rank.era for report in primary.reports.values())])

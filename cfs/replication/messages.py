@@ -58,7 +58,7 @@ class Type(IntEnum):
 
 
 class Health(IntEnum):
-    """The condition of a store. Only a GOOD store counts and can lead."""
+    """The condition of a store. Only a GOOD store counts toward a data majority and can lead."""
 
     FRESH = 0  # a new node that has never had a store
     GOOD = 1
@@ -175,10 +175,10 @@ class Report:
 class Ready:
     """The sender is quorate and has the leader's log on disk.
 
-    After the primary has opened, READY means that the sender has caught up and its claims count from now on.
+    After the primary has opened, READY means that the sender has caught up, so its claims now help to commit writes.
 
     attempt:      number of the leader election.
-    index, chain: the last index of the log, and the chain value of its last record.
+    index, chain: the last index of the log, and the chain hash of its last record.
     """
 
     attempt: int
@@ -428,14 +428,14 @@ def decode(payload: bytes) -> tuple[RingId, Message]:
 
 
 def encode_mark(mark: Mark) -> bytes:
-    """Encode the store's state for the barrier."""
+    """Encode a majority mark (see LogRank), which is the store's state for the synchronization barrier."""
     writer = Writer()
     _write_mark(writer, mark)
     return writer.done()
 
 
 def decode_mark(state: bytes) -> Mark:
-    """Decode the store's state at the barrier. Raises WireError."""
+    """Decode the majority mark (see LogRank) that a member sent in the synchronization barrier. Raises WireError."""
     return _read_mark(Reader(state))
 
 

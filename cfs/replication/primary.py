@@ -35,7 +35,7 @@ def has_half(nodes: Collection[NodeId], voter_set: VoterSet) -> bool:
 
 
 def has_majority(nodes: Collection[NodeId], sets: VoterSets) -> bool:
-    """Return True if these nodes have more than half of the votes, of the active voter set and of a pending one."""
+    """Return True if these nodes have more than half of the votes in the active voter set and in any pending one."""
     active, pending = sets
     return all(2 * votes_of(nodes, one) > total_votes(one) for one in ((active, pending[1]) if pending else (active,)))
 
@@ -62,18 +62,18 @@ def majority_index(claims: dict[NodeId, int], voter_set: VoterSet, members: tupl
 class Primary:
     """The state that all members of the configuration `ring` share.
 
-    first_report:    the report that was delivered first; None until then.
-    attempt:         number of leader elections so far.
-    claims:          member -> the highest log index that it claims to have on disk.
-    failed_disks:    the members that cannot store writes: their disk has failed or hangs, or they have fallen behind.
-                     Their report or a LOST shows it, and their next READY ends it.
-    needs:           member -> its NEED, for members that have not received the requested transfer, in order of
-                     request.
-    transfer_number: the number of the last START.
-    source, target:  the sender and the target of the last START; None until the first START after a leader election.
+    first_report:     the report that was delivered first; None until then.
+    attempt:          number of leader elections so far.
+    claims:           member -> the highest log index that it claims to have on disk.
+    failed_disks:     the members that cannot store writes: their disk has failed or hangs, or they have fallen behind.
+                      A member is added by its report or by a LOST, and removed by its next READY.
+    needs:            member -> its NEED, for members that have not received the requested transfer, in order of
+                      request.
+    transfer_number:  the number of the last START.
+    source, target:   the sender and the target of the last START; None until the first START after a leader election.
     latest_voter_set: the newest voter set in the log.
-    local_mode:      True if this node is alone in local mode. In that case, it never counts as a majority
-                     (cfs/replication/leader_choice.py).
+    local_mode:       True if this node is alone in local mode. In that case, it never counts as a majority
+                      (cfs/replication/leader_choice.py).
     """
 
     def __init__(self, ring: RingId, members: tuple[NodeId, ...], local_mode: bool = False) -> None:
@@ -178,17 +178,17 @@ class Primary:
 
     @property
     def lost(self) -> frozenset[NodeId]:
-        """The present voters whose stores do not count until they are resynced."""
+        """The present voters whose stores do not count toward a data majority until they are resynced."""
         return self.choice.lost if self.choice is not None else frozenset()
 
     @property
     def narrow(self) -> bool:
-        """True if the next primary may lack this one's writes."""
+        """True if this primary has no data majority and no arbiter's vote, so the next one may lack its writes."""
         return self.choice is not None and self.choice.kind is EpochKind.NARROW
 
     @property
     def witnessed(self) -> bool:
-        """True if only half of the data is present, with the arbiter's vote."""
+        """True if the members have only half of the store's votes, so the primary needs the arbiter's vote."""
         return self.choice is not None and self.choice.kind is EpochKind.WITNESSED
 
     @property
@@ -245,7 +245,7 @@ class Primary:
         return all(is_required_set(self.ready, one, self.members) for one in wanted)
 
     def is_held_up_by(self, node: NodeId, sets: tuple[VoterSet, ...]) -> bool:
-        """Return True if no write can be committed in this ring, and this member's failed disk is a reason."""
+        """Return True if no write can be committed in this ring, and the failed disk of `node` is one of the causes."""
         choice = self.choice
         if choice is None or choice.leader is None or self.narrow or node not in self.failed_disks:
             return False
@@ -259,7 +259,7 @@ class Primary:
         )
 
     def commit_index(self, sets: VoterSets) -> int:
-        """Return the highest index that a required set claims to have on disk; 0 if it is before this epoch."""
+        """Return the highest index that enough members claim to have on disk; 0 if that index precedes this epoch."""
         if not self.opened:
             return 0
         active, pending = sets

@@ -53,7 +53,7 @@ class Readiness:
     def update(self, may_open: bool, now: float) -> None:
         """Send READY or LOST if this node's readiness has changed.
 
-        may_open: True if this node is quorate, and has the arbiter's vote if it needs it.
+        may_open: True if this node is quorate and, where required, has the arbiter's vote.
         """
         store, durability, end = self._store, self._store.durability, self._store.log.end
         caught_up = self._catchup.caught_up

@@ -1,4 +1,4 @@
-"""Shows the state of a replica (cfs/replica.py). Nothing here changes it."""
+"""Provides read-only access to the state of a replica (cfs/replica.py)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from transport.witness import RecoveryClaim, Stores
 
 
 class ReplicaView(Service):
-    """The readable side of a replica."""
+    """The base class of Replica, with the methods and properties that only read its state."""
 
     me: NodeId
     settings: StoreSettings
@@ -77,12 +77,12 @@ class ReplicaView(Service):
 
     @property
     def holds_up_writes(self) -> bool:
-        """True if the members cannot write, and the failure of this node's disk is a reason."""
+        """True if the members cannot commit writes, and this node's failed disk is one of the causes."""
         sets = self._voter_sets()
         return sets is not None and self._primary.is_held_up_by(self.me, sets)
 
     def tolerates_failed_disk(self, node: NodeId) -> bool:
-        """Return True if the ready members would be enough to write if this node joined them with a failed disk."""
+        """Return True if the ready members could still commit writes if `node` joined the ring with a failed disk."""
         primary, sets = self._primary, self._voter_sets()
         return sets is not None and all(is_required_set(primary.ready, one, (*primary.members, node)) for one in sets)
 
@@ -107,9 +107,9 @@ class ReplicaView(Service):
         return made[0](made[1]) if made else None
 
     def missing_writes(self) -> str | None:
-        """Return why an absent or lost store may have newer writes than all members, in one sentence; "" if none has.
+        """Return a sentence that explains why an absent or lost store may have newer writes than all members.
 
-        Return None while the members are still comparing their stores.
+        Return "" if no such store can have newer writes, and None while the members are still comparing their stores.
         """
         return self._availability().missing_writes()
 
@@ -122,17 +122,17 @@ class ReplicaView(Service):
         return self._availability().status(self.settings, self.malformed)
 
     def device_stores(self) -> Stores | None:
-        """Return the stores of all members, for the arbiter; None until all members have reported on the current ring.
+        """Return the state of each member's store, for the arbiter; None until all have reported on the current ring.
 
-        A StatusChanged event follows whenever this changes while a quorum device is configured.
+        While a quorum device is configured, a StatusChanged event follows whenever the result changes.
         """
         sets = self._voter_sets()
         return None if sets is None else reported_stores(self._primary, sets)
 
     def forecast(self, held_up: bool = False) -> StoreForecast | None:
-        """Return the state from which to predict failures; None unless the members can commit writes now.
+        """Return the state needed to predict the effect of node failures; None unless writes can be committed now.
 
-        held_up: return it also if they cannot, as long as they have chosen a leader.
+        held_up: also return the state while writes are blocked, as long as the members have chosen a leader.
         """
         primary, stores, sets = self._primary, self.device_stores(), self._voter_sets()
         if stores is None or sets is None or primary.choice is None:
@@ -167,27 +167,30 @@ class ReplicaView(Service):
         return (active, pending[1]) if pending else (active,)
 
     def _device_state(self) -> object:
-        """Return a value that changes whenever `device_stores` does, but takes less time."""
+        """Return a value that changes whenever the result of `device_stores` does, but is cheaper to compute."""
         sets = self._voter_sets() if self._session.device.configured else None
         return None if sets is None else (self._primary.progress(), [one.version for one in sets])
 
     @property
     def needs_new_ring(self) -> bool:
-        """True if, with a quorum device, only a new ring lets the remaining node continue after a failure."""
+        """True if a new ring must form before the arbiter would let recently added voters continue on their own.
+
+        See `lacks_holders` in cfs/replication/witness.py. Always False without a quorum device.
+        """
         store = self._store
         return self._device.configured and lacks_holders(self._primary, store.log.voter_sets(store.committed)[0])
 
     @property
     def recovered_late(self) -> bool:
-        """True if a primary opened while this node wrote its recovered copy. That copy leads in the next ring."""
+        """True if a primary opened before this node finished its recovery. Its copy will lead in the next ring."""
         choice = self._primary.choice
         is_good = self._store.health is Health.GOOD
         return self._primary.opened and choice is not None and is_good and self.log.era > choice.era
 
     def recovery_claim(self) -> RecoveryClaim | None:
-        """Return what the arbiter must record before `request_recovery`; None if no quorum device is configured.
+        """Return the claim that the arbiter must record before `request_recovery`; None without a quorum device.
 
-        Raises Refused if the arbiter's present record is impossible.
+        Raises Refused if the era in the arbiter's current record is implausibly high.
         """
         return self._recovery.claim(self._primary)
 
@@ -202,9 +205,9 @@ class ReplicaView(Service):
         return self._store.durability.repairing or self._store.replacing
 
     def files_at_rest(self) -> tuple[int, int] | None:
-        """Return a number that changes with all disk requests but appends, and an index that the log on disk must have.
+        """Return the count of disk requests that rewrite files, and an index that the log on disk must contain.
 
-        Return None if the files cannot be read back now, because they are being changed or the store does not count.
+        Return None if the files cannot be verified now, because they are being rewritten or the store is not healthy.
         """
         store, durability = self._store, self._store.durability
         if store.health is not Health.GOOD or not durability.is_appending_only:
@@ -212,8 +215,9 @@ class ReplicaView(Service):
         return durability.rewrites, min(store.committed, durability.on_disk)
 
     def node_to_recover(self) -> NodeId | None:
-        """Return the member on which an operator should run a recovery, if a store is damaged and no other node
-        returns. Return None if the members will fill the damaged stores by themselves, or are still comparing them.
+        """Return the member on which an operator should run a recovery if a store is damaged and no other node returns.
+
+        Return None if the members will resync the damaged stores automatically, or are still comparing their stores.
         """
         primary = self._primary
         if primary.choice is None or manual_recovery.is_resync_coming(primary):

@@ -130,7 +130,7 @@ class RingSession:
 
     @property
     def _owes_report(self) -> bool:
-        """True if a report is needed, and it does not have to wait for the barrier."""
+        """True if this node still has to send its report, and need not wait for the synchronization barrier first."""
         return not self._reported and not (self._reports_short and self.shown_marks is None)
 
     def _report_at(self) -> float:
@@ -255,7 +255,10 @@ class RingSession:
             self._logger.error(f"store: {what}; no other member can resync it: restart clusterd to load it from disk")
 
     def resync(self, trouble: str) -> bool:
-        """Give up this node's copy, and fetch another one. Return False and do nothing if no other member is ready."""
+        """Mark this node's store as lost and request a new copy.
+
+        Return False and do nothing if no other member is ready.
+        """
         if self.closed or not self.catchup.caught_up or not self.primary.ready - {self.me}:
             return False
         self._store.mark_lost(self._store.log.end, trouble)
@@ -290,7 +293,7 @@ class RingSession:
             self._seen_claims[node] = min(self._seen_claims[node], primary.reports[node].rank.majority)
 
     def _append_kept(self) -> None:
-        """Append one turn's worth of kept records. Once none are left, this node has caught up."""
+        """Append the next batch of records buffered during the transfer. After the last, this node has caught up."""
         store = self._store
         for kind, body in self.catchup.take_kept():
             store.append(self.primary.ring, kind, body)
@@ -367,7 +370,7 @@ class RingSession:
         self._comparison.update(True, now)
 
     def _report_disk(self, now: float) -> None:
-        """Inform the members if this node's disk has failed or works again, where READY and LOST would not do so."""
+        """Report a failure or recovery of this node's disk in cases that the usual READY and LOST do not cover."""
         primary, works = self.primary, not self._store.durability.is_unavailable(now)
         if primary.choice is None or works == self._disk_worked:
             return

@@ -1,9 +1,10 @@
 """Shortens the reports of a large ring, so that their size does not depend on the number of nodes.
 
 Every member reads every report, and a full report has three lists with an entry for each node. So in a large ring, only
-the lowest member sends a full report. The others wait for the barrier, at which each member shows its majority mark.
-Then they omit the marks that prove no rollback, and the lists that are equal to those of the first report. The leader
-election has the same result as with full reports (docs/internals/store-protocol.md, "Short reports").
+the member with the lowest id sends a full report. The others wait for the synchronization barrier, in which each member
+sends its majority mark (see LogRank). Then they omit the marks that do not reveal a rollback, and the lists that equal
+those of the first report. The leader election has the same result as with full reports
+(docs/internals/store-protocol.md, "Short reports").
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def waits_for_barrier(me: NodeId, members: tuple[NodeId, ...]) -> bool:
 
 
 def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:
-    """Return the marks that the members showed at the barrier. Earlier versions show none."""
+    """Return the majority marks that the members sent in the barrier. Earlier versions of clusterd send none."""
     marks: dict[NodeId, Mark] = {}
     for node, state in states.items():
         try:
@@ -39,7 +40,7 @@ def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:
 def shorten(report: Report, shown: Mapping[NodeId, Mark], primary: Primary) -> Report:
     """Return the report without the parts that no member needs.
 
-    shown: the result of `read_marks`. Only a member that is listed there can read a report without its lists.
+    shown: the result of `read_marks`. Members missing from `shown` cannot read a report whose lists are omitted.
     """
     members = frozenset(primary.members)
     known = {

@@ -68,7 +68,7 @@ def short_digest(entry: Entry) -> bytes:
 
 
 def differing_buckets(state: TreeState, need: Need) -> tuple[int, ...]:
-    """Return the buckets in which the member's tree differs from this node's, or all if the member requested all."""
+    """Return the buckets in which the member's tree differs from this node's; all buckets for a full transfer."""
     ours = state.bucket_sums()
     if need.everything:
         return tuple(range(len(ours)))

@@ -1,7 +1,8 @@
 """Connects the store with a quorum device.
 
-A quorum device connects this node to an arbiter outside the cluster. Where one is configured, half of the data may only
-continue with the arbiter's vote (docs/internals/store-protocol.md, "Half of the data").
+A quorum device connects this node to an arbiter outside the cluster. If one is configured, members with exactly half of
+the store's votes may continue only with the arbiter's vote (docs/internals/store-protocol.md, "Half of the data").
+A *witness* is an arbiter that records which nodes hold the newest writes.
 """
 
 from __future__ import annotations
@@ -41,20 +42,22 @@ class DeviceVote(Enum):
 
 
 def reported_stores(primary: Primary, sets: tuple[VoterSet, ...]) -> Stores | None:
-    """Return `member_stores` for the arbiter. Report failed disks only while a witnessed epoch is about to open.
+    """Return the members' store states for the arbiter (see `member_stores`).
 
-    Then it must not record that half, or the other one would be locked out. At any other time, its refusal would only
-    cost the members their quorum.
+    Failed disks are reported only while half of the data is about to open a primary. The arbiter must not record a half
+    that cannot write, because that would lock out the other half. At any other time, a refusal by the arbiter would
+    only cost the members their quorum.
     """
     is_tie = primary.choice is not None and primary.choice.half and not primary.opened
     return member_stores(primary, sets, by_disks=is_tie)
 
 
 def member_stores(primary: Primary, sets: tuple[VoterSet, ...], by_disks: bool = True) -> Stores | None:
-    """Return the stores of all members; None until all members have reported in this configuration.
+    """Return the state of each member's store; None until all members have reported in this configuration.
 
-    sets:     the voter sets that must each have enough votes. The one with the least share of good votes is returned.
-    by_disks: a store is not good while its disk has failed or hangs.
+    sets:     the voter sets that must each have enough votes. The result uses the set in which the good stores have the
+              smallest share of the votes.
+    by_disks: if True, a store does not count as good while its disk has failed or hangs.
     """
     choice = primary.choice
     if choice is None:
@@ -90,7 +93,7 @@ def _origin(primary: Primary) -> RingId:
 
 
 def _proof(primary: Primary, node: NodeId) -> Proof:
-    """Return the newest epoch on a member's disk that names it as a holder."""
+    """Return the era and ring of the newest epoch on a member's disk that lists this member as a holder."""
     choice = primary.choice
     if (
         choice is not None
@@ -104,9 +107,10 @@ def _proof(primary: Primary, node: NodeId) -> Proof:
 
 
 def lacks_holders(primary: Primary, active: VoterSet) -> bool:
-    """Return True if nodes with half of the data got their votes after the epoch was opened.
+    """Return True if ready members that the epoch does not list as holders have at least half of the votes.
 
-    They could not prove to the arbiter that they have its writes. The epoch of the next ring will name them.
+    These members got their votes after the epoch was opened, so they could not prove to the arbiter that they have the
+    epoch's writes. The epoch of the next ring will list them.
     """
     votes = votes_of(primary.ready.difference(primary.holders), active)
     return primary.opened and primary.kind == "majority" and votes > 0 and 2 * votes >= total_votes(active)
@@ -121,14 +125,14 @@ class _Phase(Enum):
 
 
 class QuorumDevice:
-    """Tracks this node's quorum device, and decides whether half of the data may continue.
+    """Tracks this node's quorum device, and decides whether members with half of the store's votes may continue.
 
     configured: True if a quorum device with a host is configured.
     vote:       the arbiter's vote for the current ring.
-    answer:     a witness's explanation of it; None if it has not explained anything yet.
-    unbroken:   True if this node was in a majority epoch that all members of its ring have on disk, and the arbiter has
-                neither refused nor disconnected this node since. So the arbiter has voted for no other ring since.
-                Needed only for arbiters that keep no record.
+    answer:     the arbiter's explanation of its vote; None if it has not sent one yet.
+    unbroken:   True if the arbiter cannot have voted for another ring since this node was in a majority epoch. All
+                members of that ring must have the epoch on disk, and the arbiter must not have refused or disconnected
+                this node since. Needed only for arbiters that keep no record.
     """
 
     def __init__(self, me: NodeId) -> None:
@@ -169,7 +173,7 @@ class QuorumDevice:
         return self.explain(primary) or "half of the data is present: waiting for the arbiter's vote"
 
     def _was_present(self, primary: Primary) -> bool:
-        """Return True if a good member would know if the arbiter had voted for others since the last majority epoch."""
+        """Return True if a member with a good store can rule out that the arbiter voted for others (see `unbroken`)."""
         assert primary.choice is not None
         unbroken = {node for node in primary.choice.good if primary.reports[node].unbroken}
         return bool(unbroken) and (self.unbroken or self.me not in unbroken)
@@ -205,9 +209,9 @@ class QuorumDevice:
     # --- arbiters without a record -------------------------------------------------------------------------------
 
     def next_probe(self, primary: Primary) -> int | None:
-        """Return the number of a barrier to send now, or None.
+        """Return the number of a BARRIER message to send now, or None.
 
-        Its delivery proves that all members were still in this ring after the arbiter had voted for it.
+        The message's delivery proves that all members were still in this ring after the arbiter had voted for the ring.
         """
         if self.unbroken or self._phase is not _Phase.IDLE or self.vote is not DeviceVote.FOREIGN:
             return None
@@ -231,7 +235,7 @@ class QuorumDevice:
 
 
 def _all_holders_present(primary: Primary, log: ReplicatedLog) -> bool:
-    """Return True if the newest epoch has only half of the data, and all its holders are present."""
+    """Return True if the newest epoch was opened by half of the data, and all its holders are present and healthy."""
     choice = primary.choice
     assert choice is not None
     if not log.epochs:
@@ -244,7 +248,7 @@ def _all_holders_present(primary: Primary, log: ReplicatedLog) -> bool:
 
 
 def _lost_for_good(primary: Primary) -> frozenset[NodeId]:
-    """Return the members whose data is lost, if no absent node could have it."""
+    """Return the members whose stores are lost. The result is empty if any voter is absent and may have their data."""
     choice = primary.choice
     if choice is None or not set(choice.voter_set.votes) <= set(primary.members):
         return frozenset()
@@ -252,7 +256,7 @@ def _lost_for_good(primary: Primary) -> frozenset[NodeId]:
 
 
 def _missing_writes(holders: tuple[NodeId, ...], primary: Primary) -> str:
-    """Explain which nodes are needed, because only they have the newest writes."""
+    """Return a message that names the nodes with the newest writes, and explains how to continue without them."""
     absent = set(holders) - set(primary.members)
     good = primary.choice.good if primary.choice is not None else frozenset()
     lost = set(holders) - absent - good

@@ -51,7 +51,7 @@ class EntryTable(MutableMapping[str, Entry]):
         self._count -= 1
 
     def _own_bucket(self, path: str) -> dict[str, Entry]:
-        """Return the dict for `path`, which no other table uses."""
+        """Return the dict of the bucket for `path`, after copying it if another table may share it."""
         number = bucket_of(path)
         if self._shared[number]:
             self._buckets[number] = self._buckets[number].copy()

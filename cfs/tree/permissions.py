@@ -1,12 +1,11 @@
 """Derives permissions from the path alone, as pmxcfs does. No permissions are stored.
 
-This is the one rule of the local socket, the web service, the mount and `pve2` (docs/reference/security.md). Paths must
-be
+The local socket, the web service, the mount and `pve2` all use these rules (docs/reference/security.md). Paths must be
 normalized first (cfs/tree/paths.py). There are four kinds of files:
 
 private:  `priv`, `nodes/NAME/priv` and everything below them. Only ADMIN has access.
 key:      the keys of web servers. They are not private, because Proxmox VE's web server needs them.
-reserved: what clusterd or Proxmox VE interprets. Only ADMIN may change it.
+reserved: files that clusterd or Proxmox VE interprets. Only ADMIN may change them.
 ordinary: everything else.
 """
 
@@ -58,9 +57,10 @@ def is_key(path: str) -> bool:
 
 
 def is_reserved(path: str) -> bool:
-    """Return True if a path can name a command, a key, an identity, a right or a path on a host.
+    """Return True if `path` is reserved for files that may specify commands, keys, identities, rights or host paths.
 
-    Only the first name counts. An ordinary directory therefore contains nothing reserved, and can be moved as a whole.
+    Only the first path component is checked. An ordinary directory therefore contains nothing reserved, and can be
+    moved as a whole.
     """
     first = path.partition("/")[0]
     if not first or first in _RESERVED or first.startswith(_RESERVED_PREFIXES):

@@ -82,7 +82,7 @@ def set_password(client: Client, name: str, read_password: Callable[[], str], *,
 
 
 def remove_user(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
-    """Remove a user, unless that has happened already."""
+    """Remove a user. Do nothing if the user does not exist."""
     if name == ADMIN:
         hint = "remove the cluster's password with `clusterctl password`"
         raise UsageError("the user `admin` cannot be removed", hint)
@@ -92,9 +92,10 @@ def remove_user(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
 def enable_totp(
     client: Client, name: str, verify: Callable[[totp.Factor, str], totp.Factor], *, dry_run: bool
 ) -> dict[str, Any]:
-    """Give a user a second factor, unless there is one. Raises NotFound.
+    """Give a user a TOTP second factor, unless the user already has one. Raises NotFound.
 
-    verify: shows the new factor and its URI, checks a code from the app, and returns the factor with that code used up.
+    verify: shows the new factor and its URI, checks a code from the authenticator app, and returns the factor with that
+            code marked as used.
     """
     file, revision = _read_user(client, name)
     if totp.read_factor(file) is not None:
@@ -159,7 +160,7 @@ def list_tokens(client: Client) -> dict[str, Any]:
 
 
 def remove_token(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
-    """Remove a token, unless that has happened already."""
+    """Remove an API token. Do nothing if the token does not exist."""
     return _remove(client, token_path(name), f"API token {name}", dry_run)
 
 
@@ -178,7 +179,7 @@ def _read_all(client: Client, folder: str) -> dict[str, bytes]:
 
 
 def _create(client: Client, path: str, data: bytes, what: str, dry_run: bool) -> None:
-    """Create a record. Raises Conflict if it already exists. what: names it in the error, such as `user anna`."""
+    """Create a record. Raises Conflict if it exists. what: its name in the error message, such as `user anna`."""
     exists = Conflict(f"{what} already exists", "nothing was changed")
     if dry_run:
         with contextlib.suppress(NotFound):

@@ -1,4 +1,4 @@
-"""Sets up and removes the arbiter of a cluster. quorum_device.py has the single steps, and rolls them back."""
+"""Sets up and removes a cluster's arbiter. The individual steps and their rollback are in quorum_device.py."""
 
 from __future__ import annotations
 
@@ -33,12 +33,13 @@ def set_up_arbiter(
     dry_run: bool,
     report: Report,
 ) -> Outcome:
-    """Let an arbiter vote for the cluster, or complete an interrupted setup. If a step fails, all are rolled back.
+    """Set up an arbiter for the cluster, or complete an interrupted setup. If a step fails, all steps are rolled back.
 
-    read_token:     returns the arbiter's token. It is called only if the arbiter does not know the cluster.
-    confirm:        puts a question to the user, and raises an error to cancel.
-    corosync_files: None unless the arbiter is a corosync-qnetd. Its CA, the signed certificate and the key; if the list
-                    is empty and the cluster has none either, only a request is written (corosync_arbiter.py).
+    read_token:     returns the arbiter's token. It is called only if the cluster is not enrolled with the arbiter.
+    confirm:        asks the user a question, and raises an error to cancel.
+    corosync_files: the files with the CA, the signed certificate and the key for a corosync-qnetd; otherwise None.
+                    If the list is empty and the cluster has no such credentials, only a certificate request is written
+                    (corosync_arbiter.py).
     """
     client.connect().check_change({})
     steps, status = Recorder(report), client.status()
@@ -75,7 +76,7 @@ def set_up_arbiter(
 
 
 def remove_arbiter(client: Client, *, confirm: Callable[[str], None], dry_run: bool, report: Report) -> Outcome:
-    """Let the cluster continue without its arbiter. confirm: see `set_up_arbiter`."""
+    """Remove the arbiter from the cluster. confirm: see `set_up_arbiter`."""
     client.connect().check_change({})
     steps, device = Recorder(report), client.qdevice()["qdevice"]
     result = {"removed": False, "dry_run": dry_run, "changed": steps.steps}
@@ -122,7 +123,7 @@ def _enroll(
 def _find_signed(
     client: Client, config: ClusterConfig, arbiter: Arbiter, files: Sequence[str]
 ) -> DeviceCredentials | None:
-    """Return the credentials for a corosync-qnetd: those in the files, or those that the cluster has for it."""
+    """Return the credentials for a corosync-qnetd from the files or, without files, those stored in the cluster."""
     present, _ = arbiter_key.read_credentials(client)
     if files:
         return corosync_certificates.read_credentials(list(files), config.cluster_name)

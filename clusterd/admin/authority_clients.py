@@ -14,7 +14,7 @@ RECENT_DAYS = 30
 
 
 def find_affected(client: Client, removed: str = "") -> list[str]:
-    """Return the sentences of `describe_affected`. removed: the node whose removal replaces the authority, if any."""
+    """Return warnings about replacing the certificate authority. removed: the node being removed, if any."""
     nodes = [node["name"] for node in client.nodes()["nodes"]]
     own, values = [], []
     for node in nodes:
@@ -41,10 +41,10 @@ def last_uses(values: Iterable[bytes]) -> dict[str, float]:
 def describe_affected(
     removed: str, nodes: Iterable[str], own: Collection[str], uses: Mapping[str, float], now: float
 ) -> list[str]:
-    """Return sentences that name the clients which need the new authority, and its effect on backups.
+    """Return sentences that explain which clients need the new certificate authority, and how backups are affected.
 
-    own:  the nodes that have a certificate of their own.
-    uses: as from `last_uses`.
+    own:  the nodes that have a custom certificate.
+    uses: the result of `last_uses`.
     """
     staying = [node for node in nodes if node != removed]
     without, with_own = [node for node in staying if node not in own], [node for node in staying if node in own]

@@ -1,4 +1,4 @@
-"""Finds what keeps programs that were written for corosync or pmxcfs from using this node."""
+"""Finds problems that prevent programs written for corosync or pmxcfs from using this node."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _RECENT = 3600.0
 
 
 def find_problems(answer: Programs, own_host: bool) -> Iterator[Problem]:
-    """Yield what keeps programs from using this node. own_host: the node is that of this host, not of a lab."""
+    """Yield the problems that prevent programs from using this node. own_host: False if the node belongs to a lab."""
     if own_host:
         yield from _find_host_problems()
     connected = {(one["service"], one["name"], one["uid"]) for one in answer["connected"]}
@@ -89,5 +89,5 @@ def _command_line(pid: int) -> str:
 
 
 def _warning(text: str, fix: str | None, *, code: str, since: float | None = None) -> Problem:
-    """Return a problem. since: Unix time; by default now, because only this command looks for it."""
+    """Return a warning. since: Unix time at which it began; by default now, because the daemon does not track it."""
     return warning("programs", None, text, fix, code=code, since=since or time.time())

@@ -15,7 +15,7 @@ _DATABASE = "/etc/corosync/qnetd/nssdb"
 
 
 def request_certificate(cluster: str, arbiter: Arbiter, *, dry_run: bool) -> dict[str, Any]:
-    """Write a key and a request to the working directory. The result's `next` has the commands to run afterwards."""
+    """Write a key and a certificate request to the working directory. The result's `next` lists the next commands."""
     if dry_run:
         return {"qdevice": None, "dry_run": True, "changed": [], "warnings": []}
     name = f"qdevice-{cluster}"

@@ -1,7 +1,7 @@
 """Reads certificates for a corosync-qnetd, in the formats of corosync's tools.
 
-Its certificate authority signs requests only on its own host: corosync-qnetd-certutil reads a request in DER format and
-writes a certificate in DER format. Other clusters have all of it in one PKCS #12 file, without a password.
+A corosync-qnetd signs requests only on its own host, where corosync-qnetd-certutil reads a DER request and writes a DER
+certificate. Other clusters keep the key and both certificates in one PKCS #12 file without a password.
 """
 
 from __future__ import annotations

@@ -104,9 +104,9 @@ def create_cluster(paths: NodePaths, new: NewCluster, report: ReportStep) -> Sta
 
 
 def check_no_corosync_cluster(paths: NodePaths) -> None:
-    """Raise Conflict if corosync serves a cluster or Pacemaker here. clusterd would take its ports or stop it.
+    """Raise Conflict if corosync runs a cluster or Pacemaker here, because clusterd would take its ports or stop it.
 
-    Debian's package starts corosync as a single node on loopback. That is not a cluster.
+    Debian's package starts corosync as a single node on loopback. That does not count as a cluster.
     """
     if not paths.is_default or not programs.is_running(programs.COROSYNC):
         return
@@ -125,7 +125,7 @@ def _report_leftovers(paths: NodePaths, node: str, report: ReportStep) -> None:
 
 
 def set_password(client: Client, new: str) -> bool:
-    """Set the password for adding nodes, and keep its second factor. Return False if it is already set."""
+    """Set the password for adding nodes, keeping its second factor. Return False if the password is unchanged."""
     present, revision = b"", 0
     with contextlib.suppress(NotFound):
         found = client.cat(JOIN_PASSWORD)

@@ -1,4 +1,4 @@
-"""Corrects the errors of a whole workflow, for all programs that run one."""
+"""Adjusts the errors that a workflow raises. All programs that run workflows use this module."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _UNCHANGED = ("NO_DAEMON", "NO_QUORUM", "TIMEOUT")  # errors that promise that n
 
 @contextmanager
 def explain_errors() -> Iterator[None]:
-    """Raise local errors as ClientError, and withdraw a promise of no change if an earlier step has made one."""
+    """Convert OSError to Failed. After a step has made changes, convert "nothing changed" errors to OutcomeUnknown."""
     before = changes.made
     try:
         yield

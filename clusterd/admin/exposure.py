@@ -1,6 +1,7 @@
-"""Lists what a removed node still knows or could have planted, and what only an administrator can judge.
+"""Lists the secrets that a removed node knows and the settings it could have changed, for an administrator to review.
 
-Every node has all files and may change them. The removal replaces the secrets that clusterd can replace by itself.
+Every node has all files and may change them. The removal itself replaces only the secrets that clusterd can replace
+automatically.
 """
 
 from __future__ import annotations
@@ -43,11 +44,11 @@ _COVERED = (
 
 
 class Exposure(NamedTuple):
-    """One kind of thing to review.
+    """One category of secrets or settings to review, such as API tokens.
 
     code:    a stable name for programs.
-    names:   those that this cluster has; empty for a single thing.
-    command: shows or replaces them.
+    names:   this cluster's items in the category; empty if the category is a single item.
+    command: the command that shows or replaces the items.
     """
 
     code: str
@@ -57,7 +58,7 @@ class Exposure(NamedTuple):
 
 
 def find_exposures(client: Client, node: str) -> list[Exposure]:
-    """Return the things to review after the removal of a node. If they cannot be read, the list says so."""
+    """Return the secrets and settings to review after removing a node. A read error becomes an item in the list."""
     found: list[Exposure] = []
     try:
         found += _find_secrets(client, node)

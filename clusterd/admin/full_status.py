@@ -28,7 +28,7 @@ def full_status(client: Client) -> Status:
 
 
 async def read_full_status(client: AsyncClient) -> Status:
-    """Return the same as `full_status`."""
+    """Return the same status as `full_status`, using an asynchronous client."""
     status = _with_codes(await client.status())
     for source in load_all("problems").values():
         with suppress(ClientError):
@@ -44,7 +44,7 @@ def _texts(vmlist: str, files: Iterable[Any]) -> dict[str, str]:
 
 
 def _with_codes(status: Status) -> Status:
-    """Complete the problems of a daemon of version 0.3, which reports neither their codes nor their times."""
+    """Add a default code and start time to each problem, because a daemon of version 0.3 reports neither."""
     for one in status.get("problems", ()):
         one.setdefault("code", OTHER_PROBLEM)
         one.setdefault("since", status["time"])

@@ -32,7 +32,7 @@ Trust = Callable[[str], bool]
 
 
 class _Connection(http.client.HTTPConnection):
-    """An HTTPS connection that asks for no host name, so that a member presents the certificate from its cluster."""
+    """An HTTPS connection without SNI, so that the member presents the certificate issued by its cluster."""
 
     def connect(self) -> None:
         super().connect()
@@ -101,9 +101,9 @@ class HttpsClient:
 
 
 def find_port(host: str, port: int) -> int:
-    """Return the port of a member's clusterd-web: the given one, unless Proxmox VE's web server answers there.
+    """Return the port of a member's clusterd-web: `port`, or the alternative port if Proxmox VE's web server uses it.
 
-    The answer needs no trust, because HttpsClient checks the certificate on either port.
+    The probe is not authenticated. That is safe, because HttpsClient checks the certificate on either port.
     Raises Failed if the host does not accept connections.
     """
     if port != WEB_PORT:

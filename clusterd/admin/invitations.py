@@ -57,9 +57,9 @@ def create_token(client: Client, ttl: float | None = None, *, dry_run: bool) -> 
 
 
 def set_password(client: Client, get_password: Callable[[Collection[str]], str], *, dry_run: bool) -> dict[str, Any]:
-    """Set the password for adding nodes. Raises Denied, and UsageError if it is empty.
+    """Set the password for adding nodes. Raises Denied, and UsageError if the password is empty.
 
-    get_password: returns the password; its argument is the names that make a password weak.
+    get_password: returns the password. It receives the cluster and node names, which would make a password weak.
     """
     client.connect().check_change({})
     if dry_run:

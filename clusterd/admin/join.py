@@ -63,7 +63,7 @@ class JoinRequest:
 
     links:  link -> this host's address, for the links given by the user.
     secret: a token or the cluster's password.
-    code:   from the second factor of `admin`, for the password.
+    code:   the TOTP code of the user `admin`, if the password requires one.
     """
 
     name: str
@@ -100,7 +100,7 @@ class JoinAttempt:
     def __init__(
         self, paths: NodePaths, swap: FileSwap, remote: HttpsClient, request: JoinRequest, report: ReportStep
     ) -> None:
-        """swap: this host's files, which this process must have locked."""
+        """Prepare the attempt. swap: manages this host's files; this process must hold its lock."""
         self._paths = paths
         self._remote = remote
         self._request = request

@@ -60,7 +60,7 @@ def decode(text: str) -> JoinInfo:
 
 
 def format_member(address: str, port: int) -> str:
-    """Return a member's address as `decode` reads it: with the port, unless this is the usual one."""
+    """Format a member's address for `decode`. The port is included unless it is the default."""
     return address if port == WEB_PORT else format_address((address, port))
 
 

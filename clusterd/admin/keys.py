@@ -60,7 +60,7 @@ def update_certificates(
 
     force:            renew this node's certificate even if it is not due.
     new_authority:    replace the certificate authority, and with it all certificates.
-    confirm_ssh_keys: if given, also set up SSH for root. It receives the keys to be trusted, and raises to refuse them.
+    confirm_ssh_keys: if given, also set up SSH for root. It receives the new keys, and raises an error to reject them.
     """
     if confirm_ssh_keys:
         require_root()

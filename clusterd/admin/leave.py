@@ -201,7 +201,7 @@ def _check_guests(client: Client, name: str, force: bool, alone: bool) -> None:
 
 
 def _become_standalone(paths: NodePaths, alone: bool, report: Report) -> None:
-    """Take the steps of `leave_cluster` that are still missing. Raises Conflict if this host is not in a cluster."""
+    """Run the remaining steps of `leave_cluster`. Raises Conflict if this host is not in a cluster."""
     found = find_membership(paths)
     if found is None:
         raise Conflict("this host is not in a cluster")
@@ -312,9 +312,9 @@ def _wait_until_removed(client: Client) -> None:
 
 
 def _forget_secrets(client: Client) -> None:
-    """Delete the former cluster's passwords and tokens, because its other users know them.
+    """Delete the former cluster's passwords and tokens, because that cluster's users know them.
 
-    Its key for the arbiter is deleted too. A new cluster with the same name could otherwise replace that key.
+    Also delete its key for the arbiter. Otherwise, a new cluster with the same name could replace that key.
     """
     secrets = JOIN_PASSWORD, JOIN_TOKENS, WEB_FOLDER, DEVICE_CREDENTIALS
     for path in (*secrets, OLD_JOIN_FAILURES, JOINING_FOLDER, LEAVING_FOLDER):

@@ -1,4 +1,4 @@
-"""Checks whether this host is already the node that `create` or `join` would make it."""
+"""Checks whether this host is already a cluster member with the options given to `create` or `join`."""
 
 from __future__ import annotations
 

@@ -30,11 +30,11 @@ _ALL_PORTS = {link: FIRST_PORT + link for link in range(MAX_LINKS)}
 
 
 class Listening(NamedTuple):
-    """Where this host waits to be measured.
+    """The addresses and ports on which this host listens for another host's test packets.
 
     addresses: the addresses that the other host should measure, link 0 first.
     ports:     a description of the ports, such as `UDP port 5405`.
-    choices:   all addresses of this host with their interfaces, if the user may want to choose others.
+    choices:   all addresses of this host with their interfaces, as alternatives; empty if the user named the addresses.
     """
 
     addresses: list[str]

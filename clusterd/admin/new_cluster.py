@@ -1,4 +1,4 @@
-"""Makes this host the first node of a new cluster: checks and questions first, then the steps of create.py."""
+"""Makes this host the first node of a new cluster. It runs the checks and prompts, then the steps in create.py."""
 
 from __future__ import annotations
 
@@ -34,9 +34,10 @@ def create_cluster(
     dry_run: bool,
     report: Report,
 ) -> dict[str, Any]:
-    """Create a cluster on this host, or complete an interrupted creation. The result has `exists` if it was there.
+    """Create a cluster on this host, or complete an interrupted creation. The result's `exists` marks the latter.
 
     choose_address: called if no link is given and the address of link 0 is not obvious.
+
     Raises UsageError, Denied, Failed and OSError, and Conflict if this host is in another cluster.
     """
     options.check()

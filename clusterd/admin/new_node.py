@@ -1,4 +1,4 @@
-"""Makes this host a node of an existing cluster: checks and questions first, then the steps of join.py."""
+"""Adds this host to an existing cluster. It runs the checks and prompts, then the steps in join.py."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from clusterd.text import join_first
 
 
 class JoinQuestions(Protocol):
-    """Supplies what only the administrator knows. Each method may raise a ClientError to cancel the join."""
+    """Asks the administrator for the input that a join needs. Each method may raise a ClientError to cancel."""
 
     def get_secret(self, member: JoinInfo) -> tuple[str, str]:
-        """Return a token or the cluster's password, and the code of the second factor, or "" if none is at hand."""
+        """Return a join token or the cluster's password, and a TOTP code ("" if none is available)."""
 
     def get_code(self, refusal: Denied) -> str:
-        """Return the code of the second factor, without which the member has refused the password."""
+        """Return a TOTP code. Called after the member has refused the password because the code was missing."""
 
     def trust_fingerprint(self, member: JoinInfo, fingerprint: str) -> bool:
-        """Return True if the member's certificate should have this fingerprint."""
+        """Return True if the administrator accepts this fingerprint of the member's certificate."""
 
 
 def join_cluster(
@@ -96,7 +96,7 @@ def join_cluster(
 
 
 def _choose_trust(member: JoinInfo, secret: str, questions: JoinQuestions) -> https_client.Trust:
-    """Return the check of the member's certificate: by a known fingerprint, else by the token, else by asking."""
+    """Return a function that checks the member's certificate by a known fingerprint, by the token, or by asking."""
     if member.fingerprint:
         return https_client.trust_fingerprint(member.fingerprint)
     if tokens.is_token(secret):

@@ -1,4 +1,4 @@
-"""Installs, describes and removes the certificates that administrators obtain for nodes from other authorities.
+"""Installs, describes and removes custom ("own") certificates, which administrators obtain from external CAs.
 
 They are stored under the names that Proxmox VE uses. Nothing else in clusterd creates or replaces these files.
 """
@@ -35,9 +35,9 @@ class Description(TypedDict):
 
 
 class NodeCertificates(TypedDict):
-    """The certificates of a node; None for one that is missing or cannot be parsed.
+    """A node's custom (`own`) and cluster-issued certificates. Each is None if it is missing or cannot be parsed.
 
-    problem: what `status` reports about the own certificate, or None.
+    problem: the problem that `status` reports for the custom certificate, or None.
     """
 
     node: str
@@ -47,9 +47,10 @@ class NodeCertificates(TypedDict):
 
 
 def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, *, dry_run: bool) -> dict[str, Any]:
-    """Install a certificate with its chain and key, all in PEM format. Raises UsageError, Denied and NotFound.
+    """Install a custom certificate for a node. Raises UsageError, Denied and NotFound.
 
-    node: the node's name, id or address; None for the client's own node.
+    node:       the node's name, id or address; None for the client's own node.
+    chain, key: the certificate followed by its intermediate certificates, and its private key, in PEM format.
     """
     now = dt.datetime.now(dt.UTC)
     pair = parse_pair(chain, key, now)
@@ -61,7 +62,7 @@ def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, 
 
 
 def remove_certificate(client: Client, node: str | None, *, dry_run: bool) -> dict[str, Any]:
-    """Remove a node's own certificate, so that all clients get the cluster's. node: see `set_certificate`."""
+    """Remove a node's custom certificate, so that it serves only the cluster's. node: see `set_certificate`."""
     name = _node_to_change(client, node)
     done = f"the own certificate of {name} {'would be' if dry_run else 'was'} removed"
     return {"node": name, "changed": [done] if remove(client, name, dry_run) else [], "dry_run": dry_run}
@@ -81,9 +82,9 @@ def _node_to_change(client: Client, node: str | None) -> str:
 
 
 def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:
-    """Return what is to be stored: only the certificates of `chain`, which every viewer may read, and only the key.
+    """Extract the certificates from `chain` and the private key from `key`, dropping any other content.
 
-    Raises UsageError unless the web service can use them now.
+    Every viewer may read the stored chain. Raises UsageError unless the web service can use the pair now.
     """
     try:
         found = x509.load_pem_x509_certificates(chain)
@@ -124,7 +125,7 @@ def _check_chain(chain: list[x509.Certificate]) -> None:
 
 
 def find_warnings(pair: CertificatePair, node: str, now: dt.datetime) -> list[str]:
-    """Return what may surprise the administrator about a pair from `parse_pair`."""
+    """Return warnings about the names, validity period and chain of a certificate from `parse_pair`."""
     own, chain = load_own_certificate(pair.certificate, pair.key), x509.load_pem_x509_certificates(pair.certificate)
     found = []
     domains = {name.partition(".")[2] for name in own.names}
@@ -143,7 +144,7 @@ def find_warnings(pair: CertificatePair, node: str, now: dt.datetime) -> list[st
 
 
 def install(client: Client, node: str, pair: CertificatePair, dry_run: bool = False) -> bool:
-    """Store both files in one transaction. Return False if they are there already. Raises the errors of a write."""
+    """Store the certificate and key in one transaction. Return False if they are unchanged. Raises write errors."""
     wanted = {own_certificate_path(node): pair.certificate, own_key_path(node): pair.key}
     if _read(client, *wanted) == wanted:
         return False
@@ -154,7 +155,7 @@ def install(client: Client, node: str, pair: CertificatePair, dry_run: bool = Fa
 
 
 def remove(client: Client, node: str, dry_run: bool = False) -> bool:
-    """Remove both files in one transaction. Return False if there are none. Raises the errors of a write."""
+    """Remove the custom certificate and key in one transaction. Return False if neither exists. Raises write errors."""
     present = _read(client, own_certificate_path(node), own_key_path(node))
     if present and not dry_run:
         client.transaction([{"op": "rm", "path": path} for path in present])
@@ -162,7 +163,7 @@ def remove(client: Client, node: str, dry_run: bool = False) -> bool:
 
 
 def remove_others(client: Client, node: str) -> None:
-    """Remove the own certificates of all nodes but one, from the tree of a host that has left their cluster."""
+    """Remove the custom certificates of all nodes except `node`, after this host has left their cluster."""
     with suppress(NotFound):
         for entry in client.ls("nodes")["entries"]:
             if entry["type"] == "dir" and (other := entry["path"].rpartition("/")[2]) != node:

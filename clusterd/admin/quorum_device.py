@@ -1,10 +1,10 @@
-"""Sets up, moves and removes the arbiter of a running cluster, and replaces the cluster's key for it.
+"""Sets up, moves and removes the arbiter of a running cluster, and replaces the cluster's key for the arbiter.
 
-The nodes find their key in the tree, and the arbiter's address in corosync.conf. The quorum device gets its votes last,
-after the arbiter has voted for every node. While its arbiter or the votes of nodes change, it has none.
+The key is stored in the tree, and the arbiter's address in corosync.conf. The quorum device gets its votes last, after
+the arbiter has voted for every node. It has no votes while the arbiter or the nodes' votes are being changed.
 
-A key for a token is provisional until then (clusterd/qnetd/enrollment.py). Confirming it is the only step of a setup
-that cannot be undone, and it follows the last check.
+A key obtained with a token is provisional until the end of the setup (clusterd/qnetd/enrollment.py). Confirming the key
+is the only step that cannot be undone, so it follows the last check.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ ReportStep = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Arbiter:
-    """The wanted arbiter. algorithm, tie_breaker: as in corosync.conf; None = unchanged, or the default."""
+    """The arbiter to set up. algorithm, tie_breaker: as in corosync.conf; None keeps the current or default value."""
 
     host: str
     port: int = DEFAULT_PORT
@@ -72,9 +72,9 @@ def is_set_up(status: Status, config: ClusterConfig, arbiter: Arbiter) -> bool:
 
 
 def is_unconfirmed(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
-    """Return True if an arbiter that is set up votes only for a provisional key, which it will forget. Raises Failed.
+    """Return True if the cluster's key for the arbiter is still provisional, and so will expire. Raises Failed.
 
-    That is left if the node of a setup loses power. Keys that were signed by hand are never provisional.
+    This happens if a node loses power while it runs the setup. Manually signed keys are never provisional.
     """
     present, _ = read_credentials(client)
     return present is not None and bool(present.nodes) and not has_valid_key(client, arbiter, config)
@@ -144,10 +144,10 @@ def _on_a_node(arbiter: Arbiter, nodes: list[str]) -> UsageError:
 
 
 def _describe(failed: dict[str, list[str]], nodes: int) -> str:
-    """Return for example `any node: connection refused`, or `every node: hp2: connection refused`.
+    """Format the connection failures to follow "cannot be reached from", as in `any node: connection refused`.
 
-    failed: reason -> the names of the nodes.
-    nodes:  the number of all nodes.
+    failed: reason -> the names of the nodes that failed for this reason.
+    nodes:  the total number of nodes. Unless all fail alike, the result is like `every node: hp2: connection refused`.
     """
     reasons = {reason[:1].lower() + reason[1:]: names for reason, names in failed.items()}
     first, names = next(iter(reasons.items()))
@@ -157,14 +157,14 @@ def _describe(failed: dict[str, list[str]], nodes: int) -> str:
 
 
 def is_far(round_trip: float) -> bool:
-    """Return True if the arbiter is so far away that the remaining nodes continue later after a failure."""
+    """Return True if this round-trip time to the arbiter, in seconds, would noticeably delay a failover."""
     return round_trip >= _FAR
 
 
 def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
     """Return True if the arbiter accepts the cluster's key, so that no token is needed.
 
-    A key that was made for other nodes is not tried: it is the original's, in a copy that version 0.3.0 has restored.
+    A key made for other nodes is not tried: version 0.3.0 left the original cluster's key in restored clusters.
     Raises Failed if the arbiter cannot be reached.
     """
     while True:
@@ -183,7 +183,7 @@ def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bo
 
 
 def check_token(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> bool:
-    """Raise the error that `enroll` would raise, and change nothing. Return False if the arbiter cannot check this."""
+    """Check the token without using it up, raising the errors of `enroll`. Return False if the arbiter cannot check."""
     return arbiter_enrollment.check_token(arbiter.host, arbiter.port, config.cluster_name, token, _former(client))
 
 
@@ -194,7 +194,7 @@ def enroll(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) 
 
 
 def _former(client: Client) -> bytes:
-    """Return the certificate that this cluster, or the original of a restored one, has had before; or b""."""
+    """Return the cluster's previous arbiter certificate, which may come from a restored backup, or b"" if none."""
     if files := client.files([FORMER_PATH])["files"]:
         return files[0]["data"][:_MAX_CERTIFICATE]
     present, _ = read_credentials(client)
@@ -204,7 +204,7 @@ def _former(client: Client) -> bytes:
 def set_up(
     client: Client, arbiter: Arbiter, credentials: DeviceCredentials | None, report: ReportStep, warn: ReportStep
 ) -> None:
-    """Make the nodes use an arbiter. If a step fails, restore the previous arbiter, or none.
+    """Configure the nodes to use an arbiter. If a step fails, restore the previous arbiter settings.
 
     credentials: None to keep the cluster's key.
     """
@@ -241,7 +241,7 @@ def set_up(
 
 
 def complete(client: Client, arbiter: Arbiter, report: ReportStep) -> None:
-    """Take the last step of a setup for which `is_unconfirmed` holds. Raises Denied and Failed."""
+    """Finish an interrupted setup by confirming the key (see `is_unconfirmed`). Raises Denied and Failed."""
     present, _ = read_credentials(client)
     assert present is not None
     _confirm(arbiter, client.connect().cluster, present)
@@ -256,7 +256,7 @@ def _forget_former(client: Client) -> None:
 
 
 def _confirm(arbiter: Arbiter, cluster: str, credentials: DeviceCredentials) -> None:
-    """Confirm a provisional key. If the answer is lost, ask again, because the arbiter may have done it."""
+    """Confirm a provisional key. Retry once after a failure, because only the arbiter's reply may have been lost."""
     try:
         arbiter_enrollment.confirm(arbiter.host, arbiter.port, cluster, credentials)
     except Failed:
@@ -290,7 +290,7 @@ def _without_vote(status: Status) -> list[str]:
 
 
 def _wait_for_votes(client: Client) -> None:
-    """Wait until the arbiter votes for all nodes, and `status` can tell what that is worth. Raises Failed."""
+    """Wait until the arbiter votes for all nodes, and `status` shows the resulting fault tolerance. Raises Failed."""
     deadline, settling = Deadline(VOTE_TIMEOUT), None
     while True:
         status = client.status()
@@ -320,8 +320,8 @@ def _rollback(
 ) -> Iterator[Callable[[], None]]:
     """Restore the previous arbiter and its credentials if the block fails, is interrupted or is killed.
 
-    Yield a function that confirms the new key. From then on, only its failure leads to a rollback: Ctrl-C is ignored,
-    and after a kill, the guardian repeats the confirmation, because the arbiter may have received it.
+    Yield a function that confirms the new key. Once it is called, only a failed confirmation causes a rollback, and
+    Ctrl-C is ignored. After a kill, the guardian process confirms again, because the arbiter may have stored the key.
     """
     cluster, confirming = client.connect().cluster, mmap.mmap(-1, 1)  # this memory is shared with the guardian
 
@@ -365,8 +365,8 @@ def _restore(
 ) -> None:
     """Undo `set_up`. Raises ClientError.
 
-    A new key that is not provisional stays, unless it has replaced that for another arbiter: its token is used up.
-    Other credentials in the tree are from another user's command, which has set up an arbiter meanwhile. That stays.
+    A new key that is not provisional is kept, because its token is used up, unless it replaced another arbiter's key.
+    If the tree holds neither the old nor the new key, another command has set up an arbiter, so nothing is undone.
     """
     present, revision = read_credentials(client)
     if new is not None and present not in (had, new):

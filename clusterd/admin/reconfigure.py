@@ -39,7 +39,7 @@ _PUBLISHED_WITHIN = 5.0  # seconds in which a node that has just started publish
 
 
 class ChangeReport(Report, Protocol):
-    """Also receives the details of a configuration change."""
+    """A Report that also receives the details of a configuration change."""
 
     def show_diff(self, lines: list[str]) -> None:
         """Report the lines of corosync.conf that are about to change."""
@@ -51,7 +51,7 @@ class ChangeReport(Report, Protocol):
         """Report something that is neither a step nor a warning."""
 
     def waiting(self) -> AbstractContextManager[object]:
-        """Return the context in which the workflow waits for the nodes' confirmation."""
+        """Return a context manager that is active while the workflow waits for the nodes to confirm the change."""
 
 
 def add_link(
@@ -147,9 +147,10 @@ def set_key(client: Client, key: str, value: str | None, *, dry_run: bool, repor
 def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
     """Replace the whole configuration. Its config_version is set automatically.
 
-    seen: the configuration from which `text` was made.
-    Raises Conflict if that is no longer active. Raises UsageError if the text renames a node, because the node's files
-    would not move.
+    seen: the configuration on which `text` is based.
+
+    Raises Conflict if `seen` is no longer active. Raises UsageError if the text renames a node, because the node's
+    files would not move.
     """
     before, version = seen["text"].encode(), seen["config_version"]
     try:
@@ -258,9 +259,10 @@ def _describe_unchanged(client: Client, dry_run: bool) -> dict[str, Any]:
 
 
 def _describe_manual_move(client: Client, change: ConfigChange) -> str:
-    """Return how to change addresses without quorum, or "" if none changes. A moved node may be why there is none.
+    """Return instructions for changing node addresses without quorum, or "" if `change` alters no address.
 
-    A node's packets are accepted from any address, and the members then adopt its newer configuration.
+    A node's new address may be the reason for the lost quorum. A manual edit works because the members accept a node's
+    packets from any address, and then adopt its newer configuration.
     """
     ids = change.find_moved_nodes()
     moved = [node["name"] for node in client.nodes()["nodes"] if node["id"] in ids]

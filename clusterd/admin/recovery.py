@@ -43,7 +43,7 @@ def check_possible(plan: Recovery) -> None:
 def recover_cluster(client: Client, plan: Recovery, revision: int) -> Recovered:
     """Make this node's files authoritative, and remove the missing nodes.
 
-    revision: the one that the operator has confirmed. Raises Conflict if the plan has another one.
+    revision: the revision that the operator has confirmed. Raises Conflict if it differs from the plan's revision.
     """
     check_possible(plan)
     if revision != plan["revision"]:

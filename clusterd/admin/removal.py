@@ -39,7 +39,7 @@ class Leftovers:
     """The data in the tree that belongs to a node.
 
     guests: ids of the guests configured on the node.
-    jobs:   the path of each of the JOB_FILES that refers to the node -> the names of its entries that do.
+    jobs:   path of a file in JOB_FILES -> the names of its entries that refer to the node.
     files:  paths of the files in the node's directory.
     """
 
@@ -149,7 +149,7 @@ def _check_removal(client: Client, node: responses.Node, even_online: bool, forc
 
 
 def _replace_secrets(client: Client, name: str, report: Report) -> None:
-    """Revoke what a removed node knows. A step that fails does not hold up the others."""
+    """Revoke the tokens and replace the keys that a removed node knows. If one step fails, the others still run."""
 
     @contextlib.contextmanager
     def step() -> Iterator[None]:

@@ -1,7 +1,7 @@
-"""Restarts this node's services when the other nodes keep quorum without it.
+"""Restarts this node's services once the other nodes can keep quorum without it.
 
-A lock lets only one node restart at a time. It ends when the daemon stops, before the node is back. So the next node
-also waits until the remaining nodes can form a quorum from stores that are up to date.
+A lock lets only one node restart at a time. The lock is released when the daemon stops, before the node is back. The
+next node therefore also waits until enough other nodes have up-to-date stores to form a quorum.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def _check_dlm(client: Client) -> None:
 
 
 def _check_disk(client: Client, paths: NodePaths) -> None:
-    """Raise Conflict if the daemon cannot write to its disk. It needs the disk to start, but not to keep running."""
+    """Raise Conflict if the daemon's disk is not writable. The daemon can keep running like that, but cannot start."""
     text = "this node cannot write to its disk, so it could not join again"
     hint = "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`"
     if client.status()["store"]["state"] == "disk_error":
@@ -105,7 +105,7 @@ def _has_quorum(status: Status) -> bool:
 
 
 def missing_nodes(status: Status) -> list[str]:
-    """Return which nodes are offline, and then which ones are not up to date; or else the arbiter's trouble."""
+    """Describe the nodes that are offline or not up to date or, if there are none, any other temporary obstacle."""
     current = set(status["store"]["durable_on"])
     missing = [f"{node['name']} is offline" for node in status["nodes"] if not node["online"]]
     behind = [node["name"] for node in status["nodes"] if node["online"] and node["id"] not in current]

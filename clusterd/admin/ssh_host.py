@@ -1,7 +1,7 @@
 """Lets SSH on this host use the keys in the tree (ssh_keys.py).
 
-SSH reads two more files than an administrator usually edits. They get copies of the keys that root has confirmed
-(clusterd/host/ssh_copies.py), so the host's own files stay as they are:
+Besides its usual files, SSH reads the two files below. The keys that root has confirmed are copied to them
+(clusterd/host/ssh_copies.py), so the host's own files stay unchanged:
 
     /etc/ssh/ssh_known_hosts2     from priv/known_hosts
     /root/.ssh/authorized_keys2   from priv/authorized_keys
@@ -89,7 +89,7 @@ def _is_link(path: Path, source: str) -> bool:
 
 
 def _describe(source: str, key: str, comment: str) -> str:
-    """Return what a line of a file permits, with the key's fingerprint as `ssh-keygen -l` shows it."""
+    """Describe a host key or login key for the confirmation prompt, with its fingerprint as in `ssh-keygen -l`."""
     digest = base64.b64encode(hashlib.sha256(base64.b64decode(key.split()[-1])).digest()).decode().rstrip("=")
     return f"SHA256:{digest}  " + (f"host {key.split()[0]}" if source == KNOWN_HOSTS else f"login {comment}")
 
@@ -97,10 +97,11 @@ def _describe(source: str, key: str, comment: str) -> str:
 def copy_keys(
     texts: dict[str, str], own: NodeKeys | None, confirm: Callable[[list[str]], None], dry_run: bool = False
 ) -> list[str]:
-    """Let SSH use the keys in the tree, and return a phrase for each change. Raises Failed and OSError.
+    """Copy the keys from the tree to SSH's files, and return a phrase for each change. Raises Failed and OSError.
 
-    texts: the files of the tree, by path.
-    own:   the keys of this host, which need no confirmation. See `share`.
+    texts:   the files of the tree, by path.
+    own:     the keys of this host, which need no confirmation.
+    confirm: see `share`.
     """
     changes, new = {}, []
     mine = {KNOWN_HOSTS: own.host_keys, AUTHORIZED_KEYS: (own.root_key,)} if own else {}
@@ -133,7 +134,7 @@ def copy_keys(
 
 
 def find_skipped(client: Client) -> Iterator[str]:
-    """Yield a sentence for each file in the tree of which some lines are not copied."""
+    """Yield a warning for each SSH key file in the tree that has lines which are not copied to this host."""
     for file in client.files([KNOWN_HOSTS, AUTHORIZED_KEYS])["files"]:
         source, lines = file["path"], file["data"].decode(errors="replace").split("\n")
         odd = [one for one in lines if one.strip()[:1] not in ("", "#") and not ssh_copies.plain_keys(source, one)]

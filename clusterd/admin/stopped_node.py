@@ -40,7 +40,7 @@ class StoppedNode:
         return self._paths.owner_rights() if self._lab is None else owner.rights_of_owner(self.files.state)
 
     def find_damage(self) -> list[Damage]:
-        """Return the damaged files; none if the daemon needs no operator, or this user may not read them."""
+        """Return the damaged files. The list is empty if none needs manual repair, or this user cannot read them."""
         if self._is_left_to_corosync():
             return []
         try:
@@ -52,7 +52,7 @@ class StoppedNode:
         return sorted(found, key=lambda one: not one.manual) if any(one.manual for one in found) else []
 
     def _read_import(self) -> progress.Progress | None:
-        """Return the last change of this host's cluster stack, as far as this user can read it."""
+        """Return the progress of this host's last import or undo, or None if there is none or it is unreadable."""
         try:
             return progress.read(self._paths) if self._lab is None else None
         except (OSError, Failed):
@@ -75,7 +75,7 @@ class StoppedNode:
         return f"{found[0].text}: {found[0].hint()}" if found else ""
 
     def find_stuck_daemon(self) -> Conflict | None:
-        """Return an error if the last daemon still waits for a disk, so that no other one can start."""
+        """Return an error if the previous daemon is still blocked on disk I/O, so that a new one cannot start."""
         pid = None
         with suppress(OSError), self.rights():
             pid = service.find_stuck_daemon(self.files.state)

@@ -1,6 +1,6 @@
-"""Allows the storages of the tree on this host, at the moments at which root decides to trust the tree.
+"""Adds the storages in the tree's storage.cfg to this host's allow list, whenever root chooses to trust the tree.
 
-These are the installation, joining, importing and restoring. Debian's package runs this module as a program.
+That happens during an installation, join, import or restore. Debian's package runs this module as a program.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ Report = Callable[[str], None]
 
 
 def allow_configured(paths: NodePaths, report: Report, warn: Report, *, only_first: bool = False) -> None:
-    """Allow the storages, and report each. A failure is only a warning.
+    """Allow guests on this host to use the configured storages, and report each storage. A failure is only a warning.
 
-    only_first: do nothing if this host has its list already.
+    only_first: do nothing if this host already has an allow list.
     """
     for allow in extensions.load_all("storages").values() if paths.is_default else ():
         try:

@@ -1,4 +1,4 @@
-"""Describes the results of workflows in the words that commands and pages share."""
+"""Formats the results of workflows as text, for both the command line and the web interface."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ class OwnNetwork(TypedDict):
 
 
 class FoundCluster(TypedDict):
-    """A cluster on one of these networks, with the node that answered first."""
+    """A cluster discovered on one of this host's networks, with one of the nodes that answered."""
 
     name: str
     node: str
@@ -39,7 +39,7 @@ class FoundCluster(TypedDict):
 
 
 class Surroundings(TypedDict):
-    """default: the address that link 0 uses if none is chosen, or "" if there is no such address."""
+    """This host's networks and the clusters on them. default: the default address for link 0, or "" if none."""
 
     networks: list[OwnNetwork]
     clusters: list[FoundCluster]

@@ -1,9 +1,9 @@
-"""Holds what commands and the daemon share of the record: who runs a command, and the limits of an entry.
+"""Provides the audit log helpers that commands and the daemon share: who runs a command, and an entry's size limit.
 
-The daemon keeps the record (clusterd/server/handlers/record.py); a command only adds notes.
+The daemon writes the audit log (clusterd/server/handlers/record.py); a command only adds notes.
 
-If the web service runs a command for one of its users, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to
-the address of their browser. The daemon takes the name from the user's credential instead.
+If the web service runs a command for a user, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to the
+address of their browser. The daemon does not rely on that name, but takes it from the user's credential.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def current_user() -> tuple[str, str]:
 
 
 def find_origin() -> str:
-    """Return the `origin` for a command's client: a web user's address, the login behind sudo or SSH, or ""."""
+    """Return the `origin` argument for a client: a web user's address, the user who used sudo or SSH, or ""."""
     name, address = current_user()
     if "CLUSTERD_USER" in os.environ:
         return address
@@ -71,7 +71,7 @@ def login_address() -> str:
 
 
 def log(client: LogWriter, text: str) -> None:
-    """Note a step of this host that is no request to the daemon. Errors are ignored, because the step is complete."""
+    """Log a local action that does not go through the daemon. Ignore errors, because the action is already done."""
     with contextlib.suppress(ClientError):
         client.write_log(f"{text} (by {describe_user()})", tag="clusterctl", user=f"{user_name()}@pam")
 

@@ -95,7 +95,7 @@ def create_node_certificate(
 
 
 def create_request(name: str) -> tuple[bytes, bytes]:
-    """Create a key, and ask for a certificate for it. Return the key in PEM format and the request in DER format."""
+    """Create a private key and a certificate signing request. Return the key as PEM and the request as DER."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     request = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, hashes.SHA256())
@@ -115,7 +115,10 @@ def is_signed_by(certificate: bytes, authority: bytes) -> bool:
 
 
 def is_authority_of(certificate: bytes, authority: bytes, cluster: str) -> bool:
-    """Return True for a cluster's present authority, or one that was created for its name. Both are in PEM format."""
+    """Return True if `certificate` has the subject of `authority`, or has the name of a CA created for `cluster`.
+
+    authority: the certificate of the cluster's current CA. Both certificates are in PEM format.
+    """
     with suppress(ValueError), warnings.catch_warnings(action="ignore"):  # old public authorities break some rules
         subject = x509.load_pem_x509_certificate(certificate).subject
         names = [one.value for one in subject.get_attributes_for_oid(NameOID.COMMON_NAME)]

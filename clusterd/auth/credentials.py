@@ -47,7 +47,7 @@ class WebUser:
 
 
 class WebUsers(Protocol):
-    """Knows the users of the web interface. Implemented in clusterd/server/admission/login.py."""
+    """Identifies the users of the web interface. Implemented in clusterd/server/admission/login.py."""
 
     def identify(self, credential: str) -> WebUser | None:
         """Return the user with this session ticket or API token, or None if it is not valid or no longer valid.
@@ -57,7 +57,7 @@ class WebUsers(Protocol):
         ...
 
     def extend(self, credential: str) -> str:
-        """Return a credential that outlasts a change of the cluster's keys for a short time, or "" (session.py)."""
+        """Return a credential that stays valid briefly after the cluster's keys change, or "" (see session.py)."""
         ...
 
 
@@ -67,7 +67,7 @@ class Peer:
 
     user:    the user for whom the process acts, and whose permissions replace its own; None if it acts for itself.
     address: the IP address from which that user has connected; "" if there is none.
-    login:   for a command of root's, the user behind sudo and their address, as the command reports them.
+    login:   for a command that runs as root, the user who ran sudo and their address, as the command reports them.
     """
 
     pid: int
@@ -80,14 +80,14 @@ class Peer:
 
     @property
     def account(self) -> str:
-        """The name in the record. Local users have numbers, because a lookup of their names could block."""
+        """The caller's name in the audit log. Local users appear by uid, because a name lookup could block."""
         if self.user is not None:
             return f"{self.user.name}@{'token' if self.user.is_token else 'pve'}"
         return f"uid:{self.uid}" if self.uid else "root@pam"
 
     @property
     def origin(self) -> str:
-        """The text that follows the account in the record."""
+        """The caller's address or login, as text to append to the account name in the audit log."""
         return f" from {self.address}" if self.address else f" (login: {self.login})" if self.login else ""
 
 
@@ -117,11 +117,11 @@ class Authority:
         return peer.uid in (0, self.uid) if peer.user is None else peer.user.role == "admin"
 
     def is_trusted(self, peer: Peer) -> bool:
-        """Return True for a process of root or the daemon's user that acts for itself."""
+        """Return True if the process runs as root or the daemon's user, and does not act for a web user."""
         return peer.user is None and peer.uid in (0, self.uid)
 
     def with_origin(self, peer: Peer, origin: object) -> Peer:
-        """Return the peer with the address or login that it reports, if it is believed."""
+        """Return the peer with the address or login name that it reports, if the peer is trusted to report it."""
         is_own = peer.uid in (0, self.uid)
         if not isinstance(origin, str) or not origin or not (is_own or peer.uid == self.web):
             return peer
@@ -163,7 +163,7 @@ class Authority:
         return permissions.may_list(self.caller(peer), path)
 
     def refusal(self, peer: Peer, request: Request) -> tuple[str, str] | None:
-        """Return the message and hint if the peer has no right to a file or name in a request, or else None."""
+        """Return the error message and hint if the peer may not use a path or name in a request, otherwise None."""
         if self.owner(peer):
             return None
         caller = self.caller(peer)

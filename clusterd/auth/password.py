@@ -40,7 +40,7 @@ def password_file(password: str) -> bytes:
 
 
 def no_password(name: str) -> bytes:
-    """Return a file that matches no password, but takes as long to check, so that nobody learns which users exist."""
+    """Return a dummy password file that matches nothing. It takes as long to check, to hide which users exist."""
     return json.dumps({"kdf": "scrypt", "n": _N, "r": _R, "p": _P, "salt": "", "hash": "", "name": name}).encode()
 
 
@@ -62,7 +62,7 @@ def find_weakness(password: str, names: Iterable[str] = ()) -> str:
 
 
 def _count_unpredictable(text: str) -> int:
-    """Return the number of characters, counting each sequence as one."""
+    """Count the characters in a text. A sequence such as `123` or `qwe` counts as one character."""
     rows = f"{_ROWS} {_ROWS[::-1]}"
     at = count = 0
     while at < len(text):
@@ -83,10 +83,10 @@ def was_checked(file: bytes) -> bool:
 
 
 def matches(password: str, file: bytes) -> bool:
-    """Return True if the password matches the file. A damaged file matches no password.
+    """Return True if the password matches the password file.
 
-    Neither does a file with a second factor (totp.py). Use `PasswordCheck.verify` to let somebody in.
-    This takes about 40 ms of CPU time, during which the GIL is released.
+    No password matches a damaged file, or a file with a second factor (totp.py). Use `PasswordCheck.verify` for logins.
+    This call takes about 40 ms of CPU time, during which the GIL is released.
     """
     try:
         record = json.loads(file)

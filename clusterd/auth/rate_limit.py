@@ -1,10 +1,10 @@
-"""Limits wrong passwords and tokens per address on each member, and computes the waits after many wrong guesses.
+"""Limits wrong passwords and tokens per address on each member, and computes the delays after many wrong guesses.
 
 Each address may send five wrong secrets per minute. An IPv6 /64 network counts as one address, because a host can use
 any address in it. Invariant: at most MAX_ADDRESSES addresses are stored.
 
-The members also share counts of wrong guesses (guesses.py). After FREE_FAILURES, each further one doubles
-the wait before the next guess, up to an hour. Each hour without a failure cancels one.
+The members also share their counts of wrong guesses (guesses.py). After FREE_FAILURES, each further failure doubles
+the delay before the next guess, up to an hour. Each hour without a failure reduces the count by one.
 """
 
 from __future__ import annotations
@@ -56,12 +56,12 @@ def counted_network(address: str) -> str:
 
 
 def short_digest(name: str) -> str:
-    """Return the text of fixed length that stands for an address or a user in a status value."""
+    """Return a short, fixed-length hash that represents an address or a user in a status value."""
     return hashlib.sha256(name.encode("utf-8", "replace")).hexdigest()[:16]
 
 
 def doubled_wait(doublings: int, since: float, now: float) -> float:
-    """Return what is left of a wait of one second that was doubled this often; 0 if `doublings` is negative."""
+    """Return the seconds left of a backoff of 2**doublings seconds that began at `since`; 0 if `doublings` < 0."""
     return 0.0 if doublings < 0 else max(0.0, since + min(MAX_WAIT, 2.0 ** min(doublings, 32)) - now)
 
 
@@ -72,7 +72,7 @@ class Failures(NamedTuple):
     time: float = 0.0
 
     def left_at(self, now: float) -> Failures:
-        """Return the failures that still count. Those from the future do not."""
+        """Return the failures that still count at `now`. Ignore failures dated more than MAX_WAIT in the future."""
         if not 0 < self.time <= now + MAX_WAIT:
             return Failures()
         return Failures(max(0, self.failures - max(0, int((now - self.time) / MAX_WAIT))), self.time)

@@ -1,12 +1,13 @@
 """Signs and checks session tickets, so that a user who has logged in on one node is logged in on all nodes.
 
 A ticket has the form `USER:ISSUED:SESSION:SIGNATURE`, with the time of issue in hexadecimal Unix seconds. The signing
-key is derived from the cluster key (session_keys.py). Thus tickets remain valid without quorum and after restarts.
-The signature also covers the user's file, so a ticket ends when the user's password or role changes.
+key is derived from the cluster key (session_keys.py), so tickets remain valid without quorum and after restarts.
 
-Tickets are replaced while a session is in use. All tickets of a session contain its name `START-RANDOM`, so that a
-logout ends all of them (ended_sessions.py). Older versions issued tickets without this name. Each is a session of its
-own.
+The signature also covers the user's file, so a ticket becomes invalid when the user's password or role changes.
+
+Tickets are renewed while a session is in use. All tickets of a session contain the session's name `START-RANDOM`, so
+that a logout invalidates all of them (ended_sessions.py). Older versions issued tickets without this name. Each such
+ticket counts as a separate session.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class Ticket(NamedTuple):
 
     @property
     def session_name(self) -> str:
-        """The name of the session, also for tickets of older versions."""
+        """The name of the session. For a ticket from an older version, it is derived from the signature."""
         digest = hashlib.sha256(self.signature.encode("utf-8", "surrogateescape")).hexdigest()
         return self.session or f"{max(0, self.issued):x}-{digest[:16]}"
 

@@ -1,10 +1,10 @@
 """Stores and checks a user's second factor: time-based one-time passwords (TOTP, RFC 6238).
 
 The factor is part of the user's password file, which then has "kdf": "scrypt+totp" and "totp": {"key": base32, "step":
-the time step of the code that enabled it}. Because of that "kdf", `password.matches` accepts no password for the file.
-So older nodes refuse the login, and so does all code that checks a password without `PasswordCheck.verify`.
+the time step of the code that enabled it}. `password.matches` rejects every password for a file with that "kdf". Older
+nodes therefore refuse the login, as does any code that checks a password without `PasswordCheck.verify`.
 
-Session tickets are signed together with the file. Enabling or removing the factor therefore ends the user's sessions.
+A session ticket's signature covers the file. Enabling or removing the factor therefore ends the user's sessions.
 """
 
 from __future__ import annotations
@@ -80,9 +80,9 @@ def read_factor(file: bytes) -> Factor | None:
 
 
 def with_factor(file: bytes, factor: Factor | None) -> bytes:
-    """Return a password file with this factor, or without any.
+    """Return a copy of a password file with this second factor, or with none if `factor` is None.
 
-    The result differs from all earlier files, so that no session from before the factor becomes valid again.
+    The copy has a new nonce, so that removing a factor does not make old sessions valid again.
     """
     fields = {**_fields(file), "kdf": _PLAIN_KDF, "nonce": os.urandom(8).hex()}
     fields.pop("totp", None)
@@ -92,13 +92,13 @@ def with_factor(file: bytes, factor: Factor | None) -> bytes:
 
 
 def keep_factor(old: bytes, new: bytes) -> bytes:
-    """Return the password file `new` with the factor of `old`."""
+    """Return the password file `new` with the second factor copied from the file `old`."""
     factor = read_factor(old)
     return new if factor is None else with_factor(new, factor)
 
 
 def password_part(file: bytes) -> bytes:
-    """Return the file against which the password alone can be matched."""
+    """Return a password file without its second factor, so that the password alone can be checked against it."""
     return file if read_factor(file) is None else with_factor(file, None)
 
 

@@ -1,7 +1,7 @@
 """Passes click's completions to bash, zsh and fish, whose scripts call `clusterctl --complete`.
 
-click's own script for bash inserts a completion without quotes. Other users choose the names of files in the tree, so
-a name could then run as a command of root. The scripts here quote every name, and add no space after a directory.
+click's own script for bash inserts completions unquoted. Other users choose the file names in the tree, so a crafted
+name could run a command as root. The scripts here quote every name, and add no space after a directory.
 """
 
 from __future__ import annotations
@@ -93,9 +93,9 @@ def print_bash_candidates(words: list[str]) -> int:
 
 
 def split_at_open_quote(word: str) -> tuple[str, str, str]:
-    """Return the text before a word's open quote, that quote, and the text after it.
+    """Split a shell word at its unclosed quote. Return the text before the quote, the quote, and the text after it.
 
-    Without an open quote, the first two are empty.
+    If all quotes are closed, the first two values are empty.
     """
     done, quote, text = "", "", ""
     letters = iter(word)

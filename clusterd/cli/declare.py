@@ -1,6 +1,7 @@
-"""Extends click for clusterctl: global options in every position, groups that import on demand, described arguments.
+"""Extends click with global options in any position, lazily imported commands, and help texts for arguments.
 
-The arbiter runs this code with Debian 12's click 8.1.3, so use nothing newer. root.py shows how to add a command.
+On the arbiter's host, this code runs with Debian 12's click 8.1.3, so use no newer features. root.py shows how to add a
+command.
 """
 
 from __future__ import annotations
@@ -82,10 +83,11 @@ class Argument(click.Argument):
 
 
 class Command(click.Command):
-    """A command whose function takes the Terminal first, and returns the exit status or None for 0.
+    """A command whose function takes the Terminal as its first argument, and returns the exit status or None for 0.
 
-    If it declares an option with the name of a global one, the global meaning applies only before the command's name.
-    words: the command as typed, such as `fs put`. Its group sets them.
+    A command's own option overrides a global one of the same name, which then works only before the command's name.
+
+    words: the command as typed, such as `fs put`. The command's group sets this attribute.
     """
 
     allow_extra_args = True  # parse.py reports them
@@ -115,10 +117,10 @@ class Command(click.Command):
 
 
 class Group(Command, click.Group):
-    """Commands under one word. A command's module is imported only when the command is needed.
+    """A group of subcommands, such as `fs`. A command's module is imported only when the command is needed.
 
     members: word -> a Group, or `module:function`. A module that starts with a dot is relative to clusterd.cli.
-    aliases: words that work, but are not shown -> the words that they stand for, or `module:function`.
+    aliases: hidden alternative name -> the words of the command that it stands for, or `module:function`.
     """
 
     ignore_unknown_options = True  # they belong to the command that follows
@@ -168,7 +170,7 @@ class Group(Command, click.Group):
         return None if " " in cmd_name else self.find(cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
-        """Return the first word that is no option, its command, and the other arguments."""
+        """Return the first argument that is not an option, the command that it names, and the other arguments."""
         for index, word in enumerate(args):
             if not word.startswith("-"):
                 return word, self.get_command(ctx, word), args[:index] + args[index + 1 :]

@@ -1,6 +1,6 @@
-"""Runs a command for a page, if the worker's table lacks it: `doctor`, and the commands of other packages.
+"""Runs `doctor` and other packages' commands for the web interface, whose worker has no workflows for them.
 
-This process exchanges the same messages with the page as any other worker (clusterd/web/worker/messages.py).
+This process exchanges the same messages with the web page as any other worker (clusterd/web/worker/messages.py).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from clusterd.web.worker.job import Job, run_order
 
 
 class _PageTerminal(Terminal):
-    """Sends steps and warnings to the page, and keeps the result."""
+    """A Terminal that sends steps and warnings to the web page, and stores the result instead of printing it."""
 
     def __init__(self, job: Job) -> None:
         super().__init__()
@@ -36,7 +36,7 @@ class _PageTerminal(Terminal):
 
 
 class _Notes(io.StringIO):
-    """Sends all other output as plain lines, so that no text can pass for a message."""
+    """Forwards a command's stdout to the web page as notes, so that output cannot be mistaken for a worker message."""
 
     def __init__(self, job: Job) -> None:
         super().__init__()

@@ -122,7 +122,7 @@ def _table(rows: list[tuple[str, str]]) -> str:
 
 
 def _wrap(paragraph: str) -> str:
-    """Fill a paragraph, unless it is aligned with multiple spaces."""
+    """Wrap a paragraph to 80 columns, unless it is aligned with multiple spaces."""
     return paragraph if "  " in paragraph else click.wrap_text(paragraph.replace("\n", " "), _WIDTH)
 
 

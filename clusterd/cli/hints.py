@@ -1,4 +1,4 @@
-"""Adapts hints to the state in which they are given, so that they work as they are printed."""
+"""Adapts the hints in error messages to the node's current state, so that the suggested commands work as printed."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ _OWN_HOST = (
 
 
 def hint_for(ui: Terminal, error: ClientError) -> str:
-    """Return the next step after an error, followed by the error's notes.
+    """Return a hint with the next step after an error, followed by the error's notes.
 
-    Only a usual hint is replaced. Any other may say, for example, that an earlier attempt has made the change.
+    Only generic hints are replaced. A specific one may say, for example, that an earlier attempt has made the change.
     """
     hint, is_usual = error.hint, error.hint in ("", *USUAL_HINTS.values())
     if type(error) is NoDaemon:  # the arbiter, for example, has an error of its own
@@ -45,7 +45,7 @@ def hint_for(ui: Terminal, error: ClientError) -> str:
 
 
 def _without_daemon(ui: Terminal, error: NoDaemon, reason: str) -> str:
-    """Return how to start the host's own daemon, join a cluster or use a lab, or which file needs a repair first."""
+    """Return a hint for a missing daemon: repair a damaged file, start the daemon, join a cluster, or use a lab."""
     is_stopped = reason in ("not_started", "exited") or ui.node
     if is_stopped and (node := ui.stopped_node()) and (damaged := node.hint()):
         return printable(damaged)
@@ -75,10 +75,10 @@ def _without_quorum(ui: Terminal) -> str:
 
 
 def adapt_commands(ui: Terminal, text: str) -> str:
-    """Return a text whose commands reach the selected lab, and whose log exists on this host.
+    """Rewrite the commands in a text to target the selected lab, and to read the log where this host keeps it.
 
-    Hints are written for an installed host. In a lab, their commands would reach that host's own node.
-    The output of --json stays as it is, like that of the API.
+    Hints are written for an installed host. In a lab, their unchanged commands would act on the host's own node.
+    With --json, the text is returned unchanged, to match the API.
     """
     if ui.json:
         return text

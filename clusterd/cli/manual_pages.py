@@ -152,7 +152,7 @@ def clusterd_compat() -> Page:
 
 
 def _load_command(package: str) -> Any:
-    """Return the click command of a service. Only writing the pages loads it: commands never use a service's code."""
+    """Import a service's click command. This is the only place where clusterctl loads a service's code."""
     return extensions.load(f"{package}.__main__:command")
 
 

@@ -1,4 +1,4 @@
-"""Defines the options that several commands share, as decorators. Each names the parameter that it fills."""
+"""Defines options that several commands share, as decorators. Their docstrings name the parameters that they set."""
 
 from __future__ import annotations
 

@@ -96,9 +96,9 @@ def write_stderr(text: str) -> None:
 
 
 def for_terminal(text: str) -> str:
-    """Escape all control characters except those for lines, styles and progress.
+    """Escape all control characters except newlines, tabs, text styles and the sequences that redraw a progress line.
 
-    Any field of an answer may come from a lesser user, and other sequences can make a terminal type or copy text.
+    Any field of an answer may come from a less privileged user. Other sequences can make a terminal type or copy text.
     """
     import re
 

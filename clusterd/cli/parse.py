@@ -1,4 +1,4 @@
-"""Parses a command line with click, and words its errors. Options may appear anywhere; `--` ends them."""
+"""Parses a command line with click, and rephrases click's errors. Options may appear anywhere before `--`."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def _no_command(context: click.Context, group: Group, word: str | None, rest: li
 
 
 def _suggest_command(group: Group, word: str) -> str:
-    """Return the suggestion for an unknown word. An alias is suggested in its current words."""
+    """Return a "did you mean" suffix for an unknown command, or "". An alias is shown by its current name."""
     current = {alias: words for alias, words in group.aliases.items() if ":" not in words}
     return _suggestion(word, [*group.all_members(), *current], current)
 

@@ -48,7 +48,7 @@ def to_text(renderable: RenderableType) -> str:
 
 
 def brief_status(answer: Status) -> RenderableType:
-    """Return the verdict, the problems and the table of nodes, then those rows of `status` that are unusual."""
+    """Return the short status: the verdict, the problems, the table of nodes, and any rows that need attention."""
     unusual = [
         *_mode(answer),
         *_unconfirmed(answer),
@@ -151,7 +151,7 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
 
 
 def _token(answer: Status) -> list[tuple[str, str]]:
-    """Return the token timeout with the reason for it, if programs can fence nodes."""
+    """Return a row with the token timeout and the programs that can fence nodes, or no rows if there are none."""
     token, programs = answer["ring"].get("token_s"), answer["cluster"].get("fencing")
     if not token or not programs:
         return []
@@ -384,7 +384,7 @@ def timeouts(title: str, rows: Iterable[tuple[str, float, str]]) -> Table:
 def failures(rows: Iterable[tuple[str, int, int, bool, bool, str]]) -> Table:
     """Return a table of possible failures.
 
-    rows: (failed nodes, votes left, votes needed, whether these suffice, whether writes go on, the tie-breaker or "").
+    rows: (failed nodes, votes left, votes needed, still quorate, still writable, the tie-breaker node or "").
     """
     table = new_table(("If this fails", "left"), ("Votes left", "right"), ("Needed", "right"), ("The others", "left"))
     for failed, left, needed, quorate, writes, breaker in rows:
@@ -424,9 +424,9 @@ def _store_state(store: StoreInfo) -> Text:
 
 
 def _removed_voters(answer: Status) -> list[tuple[str, object]]:
-    """Return a hint if the store is `narrow` even though all nodes are online.
+    """Return a hint if removed nodes still count toward the store's majority.
 
-    In that case, removed nodes still count as data holders.
+    That is the case if the store's kind is `narrow` although all nodes are online.
     """
     if answer["store"]["kind"] != "narrow" or not all(node["online"] for node in answer["nodes"]):
         return []

@@ -77,7 +77,7 @@ class Terminal:
         return lab.socket(ident)
 
     def stopped_node(self) -> StoppedNode | None:
-        """Return the node whose daemon does not answer, or None if its files are unknown or it has none."""
+        """Return a StoppedNode for inspecting the selected node's files, or None if they are unknown or missing."""
         own = not self.socket_path and "CLUSTERD_SOCKET" not in os.environ and not is_missing(STATE_DIRECTORY)
         if not own and not self.node:
             return None
@@ -88,7 +88,7 @@ class Terminal:
         return StoppedNode(self.lab_name, self.node)
 
     def hint_for(self, error: ClientError) -> str:
-        """Return the next step after an error, for the state that the node is in."""
+        """Return a hint with the next step after an error, adapted to the node's current state."""
         from clusterd.cli import hints
 
         return hints.hint_for(self, error)

@@ -21,8 +21,8 @@ _COMPLETION_TIMEOUT = 0.5  # seconds to wait for the daemon
 class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
     """The type of an argument or an option.
 
-    parse:    converts the text, also that of a default. Raises ValueError with the reason: "expected ...".
-    complete: takes the Terminal and the text typed so far, and returns possible values. They need not match the text.
+    parse:    converts the given text, or a default that is a string. Raises ValueError with a reason: "expected ...".
+    complete: takes the Terminal and the text typed so far, and returns candidates, which are then filtered by prefix.
     """
 
     name = "value"

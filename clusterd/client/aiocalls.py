@@ -98,7 +98,7 @@ class AsyncCalls:
     async def _write(
         self, operation: str, arguments: Mapping[str, Any], timeout: float, operation_id: str | None
     ) -> Any:
-        """Make a change with an operation id. A generated id is replaced if the daemon reports it as spent."""
+        """Make a change with an operation id. If a generated id is no longer usable, retry with a new one."""
         if operation_id is not None:
             return await self._repeat(operation, {**arguments, "operation_id": operation_id}, timeout)
         deadline = time.monotonic() + timeout
@@ -115,10 +115,10 @@ class AsyncCalls:
                 hello.discard_log_index()
 
     async def _repeat(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
-        """Make a change with the caller's operation id, under which an earlier attempt may have been made.
+        """Make a change with the caller's operation id, which an earlier attempt may have used.
 
-        If the node refuses only this attempt, try again until the timeout, then raise OutcomeUnknown. An id without a
-        log index is the caller's own invention, and usually new: its refusal is raised at once.
+        If the node refuses only this attempt, retry until the timeout, then raise OutcomeUnknown. An id without a log
+        index was made up by the caller and is usually new, so its refusal is raised at once.
         """
         ident, deadline, left = arguments["operation_id"], time.monotonic() + timeout, timeout
         is_new, self._unused_id = ident == self._unused_id, ""

@@ -1,3 +1,3 @@
-"""Offers the error classes to programs that use the clients. The arbiter and the host's helpers raise them too."""
+"""Re-exports the error classes for programs that use the clients. The arbiter and host helpers raise them too."""
 
 from clusterd.control.client_errors import *  # noqa: F403

@@ -69,7 +69,10 @@ class Hello:
     )
 
     def __init__(self, message: Mapping[str, Any], now: float, credential: str = "") -> None:
-        """Raise ClientError if the daemon refuses this client, uses another protocol or ignores `credential`."""
+        """Parse the daemon's greeting.
+
+        Raises ClientError if the daemon refuses this client, uses another protocol or ignores `credential`.
+        """
         if "error" in message:
             raise from_wire(message["error"])
         if message.get("hello") != PROTOCOL:
@@ -213,7 +216,7 @@ def result_of(message: Mapping[str, Any]) -> Any:
 
 
 def event_of(message: Mapping[str, Any], node: int) -> Mapping[str, Any]:
-    """Return the event in a subscription's message. Raises Missed, or at its end Denied or NoDaemon."""
+    """Return the event in a subscription's message. Raises Missed, or Denied or NoDaemon if the stream has ended."""
     event = message.get("event")
     if isinstance(reason := message.get("end"), dict):
         raise from_wire(reason)

@@ -45,7 +45,8 @@ class Client(Calls):
     name:       the program's name, sent to the daemon.
     credential: a session ticket or API token of a user for whom this program acts, with that user's permissions; "" if
                 it acts for itself.
-    origin:     that user's address or the login behind sudo, for the record. Believed only from root and the services.
+    origin:     that user's address, or the login name of the user who ran sudo, for the audit log. The daemon accepts
+                it only from root and clusterd's services.
     Every method may raise a ClientError. NoDaemon means that nothing was changed. See errors.py for the other errors.
     """
 
@@ -285,8 +286,8 @@ class Client(Calls):
     ) -> Generator[file_types.FollowEvent, None, None]:
         """Yield the whole tree, then each change, so callers can keep a copy (see server/handlers/tree_stream.py).
 
-        known:   the last mark received on an earlier connection, to continue from there.
-        timeout: seconds to wait for each event up to the first mark, or None. A damaged store sends none.
+        known:   the last `mark` event of an earlier connection, to resume from that revision.
+        timeout: seconds to wait for each event until the first `mark`, or None. A damaged store sends no events.
         Only root and the daemon's user may call this. Raises Timeout, or NoDaemon if the daemon exits.
         """
         with contextlib.closing(self._stream("fs_follow", {"known": known}, limit=lambda: timeout)) as events:
@@ -385,7 +386,7 @@ class Client(Calls):
         return cast("file_types.Discarded", self._query("fs_discarded"))
 
     def read_discarded(self, ident: str, path: str = "") -> file_types.Quarantined:
-        """Return the files of a quarantined item, or the content of the file at `path`. Only administrators may."""
+        """Return the files of a quarantined item, or the content of the file at `path`. For administrators only."""
         arguments = {"id": ident, "path": path}
         return cast("file_types.Quarantined", self._query("fs_discarded_read", arguments, _QUARANTINE))
 
@@ -410,8 +411,8 @@ class Client(Calls):
         """Enable or remove the second factor of a session's user, and return the session's new ticket.
 
         secret: the user's password.
-        code:   of the new factor or, for a removal, of the present one.
-        key:    of the new factor, in base32; "" to remove the present one.
+        code:   a TOTP code from the factor that is being enabled or removed.
+        key:    the new factor's key, in base32; "" to remove the current factor.
         """
         arguments = {"address": address, "ticket": ticket, "secret": secret, "code": code, "key": key}
         return cast("cluster.LoggedIn", self._change("web_totp", arguments, CHANGE_TIMEOUT))
@@ -421,7 +422,7 @@ class Client(Calls):
         return cast("cluster.LoggedIn", self._query("web_renew", {"ticket": ticket}))
 
     def end_session(self, ticket: str, address: str = "") -> cluster.LoggedOut:
-        """End the session of a ticket on all connected nodes. address: the browser's, for the record."""
+        """End a ticket's session on all connected nodes. address: the browser's address, for the audit log."""
         arguments = {"ticket": ticket, "address": address} if address else {"ticket": ticket}
         return cast("cluster.LoggedOut", self._query("web_logout", arguments))
 
@@ -555,5 +556,5 @@ class Client(Calls):
 
 
 def _given(arguments: dict[str, object]) -> dict[str, object]:
-    """Return the arguments without those that are None, which an older daemon may not know."""
+    """Drop the arguments that are None, because an older daemon may not accept their names."""
     return {name: value for name, value in arguments.items() if value is not None}

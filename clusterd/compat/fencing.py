@@ -1,10 +1,10 @@
 """Lengthens the token timeout when a program connects that can fence nodes, such as Pacemaker.
 
 clusterd excludes a silent node after 0.6 s by default, so that the other nodes continue quickly. A program that fences
-restarts each node that was excluded, even if the node had only paused for a second. It therefore gets corosync's
-default timeouts: without them, it would restart nodes that it does not restart on corosync.
+restarts each node that was excluded, even if the node had only paused for a second. clusterd therefore switches to
+corosync's default timeouts, so that such a program restarts no more nodes than it would on corosync.
 
-The timeouts are an ordinary change to corosync.conf. An administrator's `totem.token` is never replaced.
+The timeouts are set by an ordinary change to corosync.conf. An administrator's `totem.token` is never replaced.
 """
 
 from __future__ import annotations

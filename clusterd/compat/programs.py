@@ -1,7 +1,7 @@
 """Connects the daemon with programs that were written for corosync and pmxcfs.
 
-The services are created when a listener connects (table.py), so that a host without such programs pays nothing for
-them.
+The services (clusterd/control/compat_services.py) are created only when clusterd-compat connects, so they cost nothing
+on a host without such programs.
 """
 
 from __future__ import annotations
@@ -64,15 +64,15 @@ class Refusal:
 class CompatServices:
     """All services of one daemon. The daemon passes the node's events to `on_event`.
 
-    services:    name -> service. All services of corosync are created together, in the order of the table.
+    services:    name -> service. All services of corosync are created together, in the order of SERVICES.
     allows:      returns True if the keys `uidgid.*` let a program use corosync's services. Set by the service cmap.
     trusts:      returns True if root has admitted a program on this host. Set by the service cmap.
     authority:   the rights of local users. Set by the daemon.
-    record:      adds an entry to the record. Set by the daemon.
+    record:      records who has made a change. Set by the daemon.
     change_votes: sets a node's votes as `clusterctl node set` does. Raises ClusterError. Set by the daemon.
     connections: open connections, in the order in which they were opened. The values have no meaning.
     closed:      name of a service -> the number of its closed connections.
-    refusals:    the most recent ones.
+    refusals:    the most recently refused or disconnected programs.
     fencing:     receives every group that a program joins or leaves, from the service cpg.
     """
 
@@ -129,7 +129,7 @@ class CompatServices:
         }
 
     def _is_outdated(self, refusal: Refusal) -> bool:
-        """Return True if a program had no permission, but its user has it now."""
+        """Return True if a program was refused for lack of permission, but its user has since been granted access."""
         return refusal.denied and self.services[refusal.service].check_access(refusal.credentials) != errno.EACCES
 
     @property
@@ -138,7 +138,7 @@ class CompatServices:
         return self._verdict is not None
 
     def check_access(self, credentials: Credentials) -> int:
-        """Return the result of `IpcService.check_access` by corosync's rule, which is the same for all its services."""
+        """Implement `IpcService.check_access` with the access rule that all of corosync's services share."""
         if credentials.uid != 0 and credentials.gid != 0 and not self.allows(credentials):
             return errno.EACCES
         return 0 if self.in_ring else errno.EAGAIN
@@ -146,7 +146,7 @@ class CompatServices:
     def may_control(self, credentials: Credentials) -> bool:
         """Return True if a program may change votes and keys, reload the configuration and stop nodes.
 
-        Users whom only corosync.conf admits may not, as on the local socket.
+        As on the local socket, a user who is admitted only through corosync.conf does not have this right.
         """
         return credentials.uid == 0 or credentials.gid == 0 or self.trusts(credentials)
 
@@ -163,12 +163,12 @@ class CompatServices:
         return not is_reserved_group(name) or self.may_control(credentials)
 
     def load(self, program: str) -> None:
-        """Import the modules of a program in the table. May run in another thread. May raise anything."""
+        """Import the service modules for `program` (corosync or pve2). May run in another thread and raise anything."""
         for path in SERVICES.get(program, {}).values():
             import_module(path.partition(":")[0])
 
     def create(self, program: str) -> None:
-        """Create the services of a program in the table, unless they exist."""
+        """Create the services for `program` (corosync or pve2), unless they already exist."""
         for name, path in SERVICES.get(program, {}).items():
             if name not in self.services:
                 self._call(self._create, name, path)
@@ -200,7 +200,7 @@ class CompatServices:
                     self._call(ring_observer.on_ring_active, change, event)
 
     def _call(self, method: Callable[..., None], *arguments: object) -> None:
-        """Call a method of a service. A bug in it must not end the daemon, so the programs have to connect again."""
+        """Call a service's method. If it raises, log the error and disconnect all programs instead of crashing."""
         try:
             method(*arguments)
         except Exception as error:

@@ -48,7 +48,7 @@ class Client(Protocol):
         ...
 
     def send_event(self, message: bytes, payload: bytes | memoryview = b"") -> None:
-        """Send an event, which continues with `payload`.
+        """Send an event that consists of `message` followed by `payload`.
 
         Events are queued in a limited buffer. If it overflows, the program is disconnected.
         """
@@ -59,14 +59,14 @@ class Client(Protocol):
         ...
 
     def set_flow_control(self, mode: int) -> None:
-        """Let the client library refuse requests with CS_ERR_TRY_AGAIN.
+        """Make the client library refuse requests with CS_ERR_TRY_AGAIN.
 
         mode: 0 to refuse none, 1 to refuse all, 2 to refuse only cpg's multicasts.
         """
         ...
 
     def report_invalid(self, message: bytes) -> None:
-        """Log that a request is unknown or malformed, but only the first one of a connection."""
+        """Log an unknown or malformed request. Only the first such request on each connection is logged."""
         ...
 
     def disconnect(self, reason: str) -> None:
@@ -137,5 +137,5 @@ class EventObserver(Protocol):
     """A service that needs the node's events."""
 
     def on_event(self, event: NodeEvent) -> None:
-        """Handle an event of the node, before `on_ring_active` if it activates a ring."""
+        """Handle an event of the node. If the event activates a ring, this is called before `on_ring_active`."""
         ...

@@ -175,7 +175,7 @@ def add_link(draft: ConfigDraft, link: int, addresses: Mapping[int, str], keys: 
 
 
 def check_link(draft: ConfigDraft, link: int) -> None:
-    """Raise BadArgument if no node has this link."""
+    """Raise BadArgument if no node has an address on this link."""
     if not any(last_value(section, f"ring{link}_addr") for section in draft.sections("nodelist", "node")):
         raise BadArgument(f"link {link} does not exist")
 

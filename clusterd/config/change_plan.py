@@ -61,9 +61,9 @@ def node_votes(draft: ConfigDraft, node: int) -> int:
 
 
 def plan_votes(node: int, present: int, wanted: int) -> dict[int, Edit]:
-    """Return the edits that give a node the wanted votes, in order, each under the votes that it results in.
+    """Return the edits that change a node's votes from `present` to `wanted`, in order, keyed by the resulting votes.
 
-    Each edit changes one vote. After a larger change, two parts of a split network could both be quorate.
+    Each edit adds or removes one vote. After a larger change, two partitions could both be quorate.
     """
     step = 1 if wanted > present else -1
     counts = range(present + step, wanted + step, step)

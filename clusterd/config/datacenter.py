@@ -30,7 +30,7 @@ def find_errors(text: str) -> list[str]:
 
 
 def read_properties(text: str, option: str) -> dict[str, str]:
-    """Return the properties of an option, or nothing if the file does not contain it. Its last line counts."""
+    """Return the properties of an option, or {} if the file does not set it. If it is repeated, the last line wins."""
     values = [found[2] for line in text.splitlines() if (found := _LINE.fullmatch(line)) and found[1] == option]
     properties = {}
     for part in values[-1].split(",") if values else ():
@@ -41,7 +41,7 @@ def read_properties(text: str, option: str) -> dict[str, str]:
 
 
 def set_properties(text: str, option: str, wanted: Mapping[str, str]) -> str:
-    """Return the text with these properties of an option. Those with an empty value are removed."""
+    """Set these properties of an option, and return the new text. A property with an empty value is removed."""
     properties = {name: value for name, value in {**read_properties(text, option), **wanted}.items() if value}
     new = f"{option}: {','.join(f'{name}={value}' for name, value in properties.items())}"
     lines = text.splitlines(keepends=True)

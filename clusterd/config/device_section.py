@@ -34,7 +34,10 @@ def device_votes(draft: ConfigDraft) -> int:
 
 
 def wanted_votes(draft: ConfigDraft) -> int:
-    """Return the votes that the device should have, or its present votes if it has no arbiter or a rare algorithm."""
+    """Return the votes that the device should have.
+
+    If it has no arbiter, or uses an algorithm other than ffsplit and lms, return its current votes.
+    """
     algorithm = ALGORITHMS.get(_value(draft, "algorithm", "net") or "ffsplit")
     if algorithm is None or not _value(draft, "host", "net"):
         return device_votes(draft)
@@ -50,7 +53,7 @@ def has_votes(draft: ConfigDraft, votes: int) -> bool:
 
 
 def step_towards(draft: ConfigDraft, votes: int) -> None:
-    """Change the device's votes by one towards `votes`, because two parts could be quorate after a larger change.
+    """Change the device's votes by one towards `votes`. After a larger change, two partitions could both be quorate.
 
     Raises BadArgument if there is no device.
     """
@@ -61,9 +64,9 @@ def step_towards(draft: ConfigDraft, votes: int) -> None:
 
 
 def set_arbiter(draft: ConfigDraft, keys: Mapping[str, str | None]) -> None:
-    """Set keys below quorum.device.net, and create the device without votes if there is none.
+    """Set keys below quorum.device.net. If there is no device yet, create one with 0 votes.
 
-    A new device replaces `two_node`, with which each node would continue alone.
+    Creating a device removes `two_node`, because that option would let each node continue alone.
     keys: key -> value; None removes the key.
     """
     if not _sections(draft):

@@ -1,7 +1,7 @@
-"""Finds nodes that another program has added to corosync.conf, such as Proxmox VE's join wizard or pcs.
+"""Finds nodes that another program, such as Proxmox VE's join wizard or pcs, has added to corosync.conf.
 
-Such a node has no identity, because only clusterd knows that key. So it cannot become a member: whoever has the cluster
-key could otherwise claim to be that node. `clusterctl join` sends the identity of the new host safely.
+Such a node has no `identity`, because only clusterd knows that setting. It cannot become a member, because anyone with
+the cluster key could impersonate it. `clusterctl join` sends the identity of the new host securely.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ def nodes_without_identity(text: bytes, active: ClusterConfig) -> list[str]:
 
 
 def differs_otherwise(text: bytes, active: ClusterConfig) -> bool:
-    """Return True if `text` contains any other change than these nodes. Comments and the version do not count."""
+    """Return True if `text` changes anything besides adding nodes without an identity. Ignore comments and version."""
     draft = ConfigDraft(text)
     while found := _sections(draft, active):
         draft.remove(found[0])

@@ -107,7 +107,7 @@ def replaced_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeCo
 
 
 def renamed_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeConfig]) -> list[str]:
-    """Return the reasons why an edited nodelist cannot rename nodes: their files would keep the old names."""
+    """Return an objection for each node that an edited nodelist renames, because its files would keep the old name."""
     return [
         f"the name of {old[ident].name} cannot be changed by editing, because its files would stay in "
         f"nodes/{old[ident].name}: run `clusterctl node rename {quote(old[ident].name)} {quote(new[ident].name)}`"
@@ -117,7 +117,7 @@ def renamed_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeCon
 
 
 def renamed_cluster(old: ClusterConfig, new: ClusterConfig) -> list[str]:
-    """Return the reason why a cluster with an arbiter cannot be renamed: its certificate contains the name."""
+    """Return an objection if a cluster with an arbiter is renamed, because its certificate contains the old name."""
     if old.cluster_name == new.cluster_name or old.device is None or new.device is None:
         return []
     return [
@@ -127,9 +127,9 @@ def renamed_cluster(old: ClusterConfig, new: ClusterConfig) -> list[str]:
 
 
 def excessive_times(old: TransportConfig, new: TransportConfig) -> list[str]:
-    """Return the reasons why a cluster cannot change to the new times, because it could hardly change them back.
+    """Return an objection if the new configuration sets a timeout so long that the change would be hard to undo.
 
-    A cluster that already has such a time can keep or reduce it.
+    A cluster that already has such a timeout can keep or reduce it.
     """
     before = _reaction_times(old)
     reasons = [
@@ -141,7 +141,7 @@ def excessive_times(old: TransportConfig, new: TransportConfig) -> list[str]:
 
 
 def _reaction_times(config: TransportConfig) -> dict[str, tuple[float, float]]:
-    """Return the times that the cluster may need to react, each with the longest that a change may set, in seconds."""
+    """Return the timeouts that determine how fast the cluster reacts: name -> (value, allowed maximum), in seconds."""
     totem = config.totem
     times = {
         "token timeout": (totem.token, _MAX_TOKEN),

@@ -4,9 +4,9 @@ The rules follow corosync.conf(5) and corosync's behavior, with some intentional
 two nodes, encryption cannot be disabled, and switches accept only yes, no and their synonyms. clusterd has its own
 timing defaults (docs/reference/timing.md).
 
-Unknown names only cause warnings, so that the daemon starts with a file from corosync or a newer version. They are
-errors in a change to a running cluster, and wherever they could be misspelled nodes, unless the cluster already runs
-with that text.
+Unknown names normally cause only warnings, so that the daemon starts with a file from corosync or a newer version. An
+unknown name is an error in a change to a running cluster, or if it could be a misspelled node. Neither applies if the
+cluster already runs with that text.
 """
 
 from __future__ import annotations
@@ -442,7 +442,7 @@ class _Loader:
             self.problems.append(Problem(section.line_of(key), sentence))
 
     def _missing(self, section: Section, sentence: str, *names: str) -> None:
-        """Report that a section lacks these keys, or report the unknown name that is probably a misspelled one."""
+        """Report that a section lacks these keys. If an unknown name looks like a typo for one, report that instead."""
         found = section.keys if section.line else self.root.sections
         typo = self._typos.find_typo(found, names if section.line else (section.name,))
         if typo is None:

@@ -25,16 +25,17 @@ for _parent in list[type[SectionModel]]((Root, *_TITLES)):
 
 
 class TypoCheck:
-    """Reports what is not understood in a configuration.
+    """Reports the parts of a configuration that clusterd does not understand.
 
     unknown:     see `ClusterConfig.unknown`.
-    mixed_nodes: True if a node has the keys of several nodes, so that other errors may only be consequences.
+    mixed_nodes: True if one node section contains the keys of several nodes. Other errors may then be side effects.
     """
 
     def __init__(
         self, text: bytes, problems: Problems, warnings: Problems, accepted: Iterable[str] | None, active: bool
     ) -> None:
-        """
+        """Prepare to check the text of a configuration.
+
         problems: the errors that the parser found in the text; further ones are added.
         accepted: see `load_config`.
         active:   see `load_config`.
@@ -54,7 +55,7 @@ class TypoCheck:
             self._check_section(root, Root)
 
     def find_typo(self, found: Iterable[Key | Section], names: Iterable[str]) -> Problem | None:
-        """Return the problem of the first key or section that was probably meant to have one of these names."""
+        """Return the problem for the first key or section that looks like a typo for one of these names."""
         for line in (one.line for one in found if one.line in self._typos):
             near, sentence = self._typos[line]
             if near in names:
@@ -64,9 +65,9 @@ class TypoCheck:
     # -- braces --------------------------------------------------------------------------------------------------
 
     def _has_sound_braces(self, root: Section) -> bool:
-        """Return True if the braces match, so every section is where it seems to be.
+        """Return True if the braces match, so that the parsed nesting of the sections can be trusted.
 
-        If other errors explain a mismatch, only report those. Otherwise, report the first misplaced name, because the
+        If other errors explain a mismatch, report only those. Otherwise, report the first misplaced name, because the
         wrong brace is just before it.
         """
         names = {name for sections in SECTIONS.values() for name in sections}
@@ -136,7 +137,7 @@ class TypoCheck:
         self._report(sentence, found.line, f"{what} {found.name}", node)
 
     def _find_similar(self, name: str, model: type[SectionModel], what: str) -> str | None:
-        """Return the most similar name that the section may contain or, of several, the first in alphabetical order."""
+        """Return the most similar name that the section may contain. Break ties alphabetically."""
         # Each search blocks the loop for half a millisecond, so the number of searches is limited.
         self._guesses += 1
         if self._guesses > _GUESSES:
@@ -146,9 +147,9 @@ class TypoCheck:
         return max(near, key=lambda one: difflib.SequenceMatcher(None, one, name.lower()).ratio(), default=None)
 
     def _report(self, sentence: str, line: int, name: str, node: bool = False) -> None:
-        """Report a part of the text, as a warning if it is accepted, otherwise as an error.
+        """Report an unknown part of the text: as a warning if `accepted` allows it, otherwise as an error.
 
-        node: True if a node could be lost, which is only accepted in an active configuration.
+        node: True if the mistake could hide a node. It is then an error, unless the configuration is already active.
         """
         if node and not self._active:
             self._problems.append(Problem(line, sentence))
@@ -162,7 +163,7 @@ class TypoCheck:
 
 
 def _find_place(name: str, model: type[SectionModel]) -> str | None:
-    """Return where a name belongs that this section cannot contain, such as `in totem`; None if it is unknown."""
+    """Return where a misplaced name belongs, such as `in totem`, or None if the name is not known anywhere."""
     parents = _PARENTS.get(name, [])
     below = [one for one in parents if one in SECTIONS.get(model, {}).values()]
     parent = next(iter(below or parents), None)
@@ -181,7 +182,7 @@ def _find_misplaced(section: Section, model: type[SectionModel]) -> Iterator[Pro
 
 
 def _describe_odd_value(key: Key, model: type[SectionModel]) -> str | None:
-    """Return a sentence about a value that looks different from what it is, or None."""
+    """Return a message if a value has invalid UTF-8, invisible characters, a comment or a bad node name, else None."""
     if "\ufffd" in key.value:
         return f"{key.name} is not UTF-8: save the file as UTF-8"
     if show_invisible(key.value) != key.value:

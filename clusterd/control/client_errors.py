@@ -11,12 +11,12 @@ from clusterd.control.codes import EXIT_STATUS
 
 
 class ChangeCounter:
-    """Counts the lasting changes that all clients of this process have made, so that a command knows about them."""
+    """Counts the persistent changes made by all clients in this process, so a command can check whether it made any."""
 
     made = 0
 
     def count(self, operation: str, arguments: Mapping[str, Any]) -> None:
-        """Count a call that has succeeded, unless it was a check or a message."""
+        """Count a successful call, unless it was a dry run, a join check, a log entry or a group message."""
         if not arguments.get("dry_run") and operation not in ("group_send", "log_write", "join_check", "join_measure"):
             self.made += 1
 
@@ -51,7 +51,7 @@ class ClientError(Exception):
 
     @property
     def final(self) -> bool:
-        """True if this refusal is the stored outcome of the operation id, and so holds for earlier attempts too."""
+        """True if this refusal is the stored outcome for the operation id, so it also applies to earlier attempts."""
         return bool(self.details.get("final"))
 
     @property
@@ -75,7 +75,7 @@ class ClientError(Exception):
 
 
 class Failed(ClientError):
-    """A failure without a class of its own."""
+    """A general failure that has no more specific error class."""
 
 
 class Missed(Failed):
@@ -116,8 +116,8 @@ class ConfigRefused(ClientError):
 class NoDaemon(ClientError):
     """A call that no daemon answered. Nothing was changed.
 
-    reason: not_started if the socket does not exist, exited if nothing listens on it, silent if a process does but
-            did not answer in time; otherwise "".
+    reason: `not_started` if the socket does not exist, `exited` if no process listens on it, `silent` if the listening
+            process did not answer in time; otherwise "".
     """
 
     code = "NO_DAEMON"

@@ -1,7 +1,7 @@
-"""Lists the services, and the classes that implement them.
+"""Lists the compatibility services for corosync and pmxcfs programs, and the classes that implement them.
 
-A class is called with the daemon's `CompatServices`. Its module is imported when a listener (clusterd-compat) connects
-to the daemon, so that other hosts do not load it.
+Each class is instantiated with the daemon's `CompatServices`. Its module is imported only when a listener
+(clusterd-compat) connects to the daemon, so that hosts without a listener do not load it.
 """
 
 from __future__ import annotations

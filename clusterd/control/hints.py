@@ -1,4 +1,4 @@
-"""Words the fixes of problems, for the daemon, `doctor` and extensions alike."""
+"""Phrases the suggested fixes for problems. The daemon, `doctor` and extensions share this code."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ if TYPE_CHECKING:
 
 
 def after_quorum(fix: str, status: Status | None) -> str:
-    """Return a fix that changes the cluster, preceded by what it has to wait for. status: None without a daemon."""
+    """Prefix a fix with the advice to start clusterd or restore quorum first, if necessary.
+
+    fix:    a suggestion that involves changing the cluster.
+    status: None if no daemon is running.
+    """
     if status is None:
         return f"First start clusterd. Then: {fix}"
     return fix if status["quorum"]["quorate"] else f"First restore the quorum. Then: {fix}"

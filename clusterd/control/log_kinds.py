@@ -1,4 +1,4 @@
-"""Classifies the entries of the cluster log by their tag, so that people can select what they want to know."""
+"""Classifies cluster log entries by their tag, so that users can filter the log."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Lists the names of locks, process groups and status values that only root and the daemon's user may use.
 
-Services that run as root act on them. A new name of clusterd's own starts with `clusterd`, and is then reserved too.
-The reserved files are in cfs/tree/permissions.py.
+Services that run as root act on these names. Every name that starts with `clusterd` is reserved, so use that prefix
+for new ones. The reserved files are listed in cfs/tree/permissions.py.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ def is_reserved_lease(name: str) -> bool:
 
 
 def is_reserved_value(key: str) -> bool:
-    """Return True for the reports of clusterd's services, and for those of Proxmox VE, such as a node's address."""
+    """Return True for status values that clusterd's services or Proxmox VE publish, such as a node's address."""
     return key in ("nodeip", "tasklist") or key.startswith((_OWN, "kv/", "rrd/"))
 
 

@@ -60,7 +60,7 @@ def since(state: TreeState, revision: int) -> Step:
 def mark_of(
     state: TreeState, node: str, node_id: NodeId, history: str, refusal: Refused | None, group: int | None = None
 ) -> Mark:
-    """Return this tree's mark, which is the last event of a step.
+    """Return the `Mark` that summarizes this tree's revision and state. It is the last event of each update.
 
     refusal: why the tree currently accepts no changes; None if it accepts them.
     group:   id of the group whose members may read all files that are not private; None if there is no such group.
@@ -86,7 +86,7 @@ def mark_of(
 
 
 def mark_of_copy_ahead(known: Mapping[str, Any] | None, now: Mark, current: bool) -> Mark | None:
-    """Return the mark for a copy that is ahead of this tree, or None if it is not ahead or the tree is current.
+    """Return a read-only `Mark` for a client's copy that is ahead of an outdated tree. Otherwise, return None.
 
     After a restart, a daemon may lack writes that clients' copies contain. Until the other members have sent these
     writes, such a copy remains unchanged and read-only.
@@ -103,10 +103,10 @@ def mark_of_copy_ahead(known: Mapping[str, Any] | None, now: Mark, current: bool
 
 
 def step(state: TreeState, known: Mapping[str, Any] | None, now: Mark) -> Step:
-    """Return the step that updates a copy to the current tree.
+    """Return the changes that bring a client's copy up to date with the tree.
 
-    known: the copy's last mark; None if the client has no copy.
-    now:   the current tree's mark.
+    known: the last `Mark` (revision and state) that the client received; None if the client has no copy.
+    now:   the current tree's `Mark`.
     """
     same = known is not None and known.get("history") == now["history"]
     if known is not None and (known.get("revision"), known.get("digest")) == (now["revision"], now["digest"]):

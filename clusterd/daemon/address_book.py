@@ -42,7 +42,7 @@ class AddressBook:
         """The names that have been resolved since this process started."""
 
     def start_saving(self, save: Callable[[str, bytes], None]) -> None:
-        """Save the changes made so far, and all later ones. save: writes a state file, without blocking."""
+        """Save the addresses now and after every change. save: writes a state file, without blocking."""
         self._save = save
         self._save_changes()
 
@@ -53,9 +53,9 @@ class AddressBook:
         return resolver.order_addresses(self._addresses.get(host, ()), ip_version)
 
     async def resolve(self, host: str, ip_version: str) -> list[str]:
-        """Ask the name server, and return the addresses as `get` does. The result may be empty.
+        """Query the name server, and return the addresses as `get` does. The result may be empty.
 
-        A late answer is stored for the next call. One name never has two lookups at once, because each needs a thread.
+        A late answer is stored for the next call. Only one lookup per name runs at a time, because each needs a thread.
         """
         if parse_ip(host) is None:
             if host not in self._lookups:

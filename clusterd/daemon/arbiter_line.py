@@ -1,7 +1,7 @@
-"""Simulates a cut line to the arbiter, for labs.
+"""Simulates a network outage between this node and the arbiter, for labs.
 
-TCP delivers data late, not never. So what is sent on a cut line is held back, and closed connections end only when the
-line works again. Until then, the arbiter cannot tell that the node has closed one.
+TCP delays data instead of losing it. Data sent during the outage is therefore held back until the outage ends. The
+closing of a connection is held back too, so the arbiter does not notice it until then.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class ArbiterLine:
         await self._works.wait()
 
     def use(self, transport: asyncio.Transport) -> None:
-        """Use this connection from now on. transport: the TCP transport below TLS, which would detect a closed peer."""
+        """Set the current connection. transport: the raw TCP transport, because TLS would detect a closed peer."""
         self._current = transport
 
     def write(self, transport: asyncio.Transport, data: bytes) -> None:
@@ -34,7 +34,7 @@ class ArbiterLine:
             self._held.append((transport, data))
 
     def close(self, transport: asyncio.Transport) -> None:
-        """Close a connection. On a cut line, the arbiter learns of it later."""
+        """Close a connection. If sending is cut, the arbiter notices only when the path is restored."""
         self._current = None
         if self._sending:
             transport.close()

@@ -22,7 +22,7 @@ class ConfigLoader:
     """Loads configurations for this node, and caches the addresses of host names.
 
     path:     the file name shown in error messages.
-    resolved: called when host names have been resolved: those of a waiting configuration, or of the active one.
+    resolved: called when the host names of a pending or the active configuration have been resolved.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class ConfigLoader:
         self._resolving: set[str] = set()
 
     async def resolve_names(self, config: ClusterConfig) -> None:
-        """Resolve the host names in the first configuration."""
+        """Resolve the host names in the configuration that the daemon starts with."""
         self._names = await self._first_addresses(resolver.host_names(config.transport), config.ip_version)
 
     async def follow_names(self, active: Callable[[], ClusterConfig]) -> None:
@@ -61,7 +61,7 @@ class ConfigLoader:
             await asyncio.sleep(RETRY)
 
     async def _first_addresses(self, names: set[str], ip_version: str) -> dict[str, str]:
-        """Resolve host names at the same time, and return name -> IP address. Names without one are omitted."""
+        """Resolve host names concurrently, and return name -> IP address. Unresolved names are omitted."""
         found = await asyncio.gather(*(self._book.resolve(name, ip_version) for name in sorted(names)))
         return {name: ips[0] for name, ips in zip(sorted(names), found, strict=True) if ips}
 

@@ -225,7 +225,7 @@ class Daemon:
         return saved
 
     def _build_node(self, resolve: Resolve, saved: SavedNode) -> None:
-        """Create the node, and the objects that drive and describe it."""
+        """Create the node, its driver, its connection to the arbiter and its status views."""
         loop, now = self._loop, clock()
         self.node = node = build_node(
             LoadedConfig(self._files.config, resolve),
@@ -257,7 +257,7 @@ class Daemon:
         self._state_files = StateFiles(self._writer, options.state, options.config, options.key)
 
     def _create_handlers(self) -> None:
-        """Create the receivers of the node's events: for clients, for programs of corosync, and for the log."""
+        """Create the handlers that pass the node's events to clients, to corosync programs and to the log."""
         loop, node = self._loop, self.node
         self.handlers = handlers = NodeHandlers(loop, node, self._driver, self._views, self)
         self._frequent: dict[type, Callable[[Any], None]] = {
@@ -303,7 +303,7 @@ class Daemon:
         self._verifier.start()
 
     async def _open_local_sockets(self) -> None:
-        """Start serving clients and programs of corosync, and accept SIGHUP."""
+        """Start serving clients and programs written for corosync, and start handling SIGHUP."""
         socket = self._options.socket
         self._server = ControlServer(
             self.handlers,
@@ -321,7 +321,7 @@ class Daemon:
         self._loop.add_signal_handler(signal.SIGHUP, self._on_hangup)
 
     def _start_node(self) -> None:
-        """Start the node, and everything that repeats while it runs."""
+        """Start the node and its periodic tasks."""
         self._periodic = self._start_periodic_tasks()
         self._driver.call_core(self.node.start)
         self._notify.start_watchdog(Repeater(self._loop))  # never stopped, because the shutdown may take seconds
@@ -528,7 +528,7 @@ class Daemon:
                 self._stop.set()
 
     def _on_stop_request(self, event: StopRequested) -> None:
-        """Stop if a member has requested it, possibly this node for a local program."""
+        """Stop the daemon if the request targets this node. Any member may send it, including this node itself."""
         name = self.node.active_config.config.name_of
         why = f", by request of {name(event.by)}" + (f" ({event.reason})" if event.reason else "")
         if event.node != self.node.me:

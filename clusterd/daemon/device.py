@@ -1,7 +1,7 @@
 """Connects the quorum device's client to its arbiter: TCP, TLS, credentials and heuristics.
 
-Names are resolved, certificates are loaded and commands run in separate threads. Only the TLS handshake uses the event
-loop, for about a millisecond. The credentials are in the tree, so a changed file leads to a new connection.
+Name lookups, certificate loading and heuristics commands run in separate threads. Only the TLS handshake blocks the
+event loop, for about a millisecond. The credentials are a file in the tree; changing it causes a reconnect.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _FAMILIES = {0: "ipv6-4", 4: "ipv4", 6: "ipv6"}
 
 
 class _Connection(asyncio.Protocol):
-    """One connection. It reports to the client until it is closed.
+    """One connection to the arbiter. It passes received data to the quorum device's client until it is closed.
 
     context: the TLS settings with the cluster's credentials.
     """
@@ -156,11 +156,14 @@ class ArbiterConnection:
             self.line.close(connection.transport)
 
     def client_of(self, connection: _Connection) -> DeviceClient | None:
-        """Return the client that uses this connection, or None if it has already closed it."""
+        """Return the quorum device's client, or None if this connection has already been closed."""
         return self._node.device.client if connection is self._connection else None
 
     def end(self, connection: _Connection, reason: str, needs_setup: bool = False) -> None:
-        """Report the end of a connection once. needs_setup: it fails until the arbiter is set up again."""
+        """Close a connection, and report this to the quorum device's client once.
+
+        needs_setup: True if connections will keep failing until the arbiter is set up again.
+        """
         if connection is self._connection:
             self._disconnect()
             self._fail(reason, needs_setup)
@@ -214,7 +217,7 @@ def _needs_setup(error: Exception) -> bool:
 
 
 def _describe(error: Exception) -> str:
-    """Return an error as a clause."""
+    """Describe a connection error as a phrase that fits into a longer message."""
     if isinstance(error, ssl.SSLCertVerificationError):
         hint = ": check the clocks of both hosts" if error.verify_code in WRONG_TIME else ""
         return f"its certificate is not valid ({error.verify_message}){hint}"

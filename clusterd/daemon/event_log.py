@@ -131,7 +131,7 @@ class EventLog:
         )
 
     def _describe_members(self) -> str:
-        """Return how the membership differs from the last one logged, or "" if there is nothing to log."""
+        """Describe how the membership has changed since it was last logged, or return "" if there is no news."""
         change, self._unlogged = self._unlogged, None
         if change is None:
             return ""

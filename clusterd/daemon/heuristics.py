@@ -23,11 +23,11 @@ _PIPE_SIZE = 65536
 
 
 class HeuristicsRun:
-    """One run of all commands, in parallel. It blocks, so it needs its own thread.
+    """Runs all heuristics commands once, in parallel. `run` blocks, so it needs its own thread.
 
     commands: name -> command line.
     timeout:  seconds after which the commands are killed.
-    stuck:    name -> a command of any run that was killed but has not ended. Until it does, each run fails at once.
+    stuck:    name -> a killed process from any run that has not exited. Until it exits, every run fails at once.
     """
 
     def __init__(
@@ -43,7 +43,7 @@ class HeuristicsRun:
         self._stop.set()
 
     def run(self) -> str:
-        """Return the reason for a failure, with the error output, or "" if all commands exited with 0 in time."""
+        """Run the commands. Return "" if all exit with 0 in time, otherwise the reason with the error output."""
         for name, process in list(self._stuck.items()):
             if process.poll() is None:
                 return f"{name} was killed in an earlier run, but has not ended"

@@ -21,15 +21,15 @@ MAX_OUTPUT = 4 << 20
 
 
 class Crashed(Failed):
-    """A job that could not start, or has ended without a result. The message is the end of its output."""
+    """Raised if a job cannot start or exits without a result. The message is the tail of the job's output."""
 
 
 async def run_job(socket: str, name: str, *arguments: str, timeout: float) -> dict[str, Any]:
-    """Run a job of clusterd/jobs/__main__.py and return its result. It is killed if the caller is cancelled.
+    """Run a job of clusterd/jobs/__main__.py and return its result. The job is killed if the caller is cancelled.
 
     socket:  path of this daemon's local socket.
     timeout: in seconds.
-    Raises the job's own ClientError, Crashed, Timeout, and LimitExceeded if it prints more than MAX_OUTPUT.
+    Raises the job's own ClientError, Crashed, Timeout, or LimitExceeded if the job prints more than MAX_OUTPUT bytes.
     """
     command = [*module_command("clusterd.jobs"), socket, name, *arguments]
     starting = asyncio.create_task(run_in_own_thread(partial(_start, command)))
@@ -65,7 +65,7 @@ def _kill_started(starting: asyncio.Task[subprocess.Popen[bytes]]) -> None:
 
 
 def _read_result(process: subprocess.Popen[bytes]) -> dict[str, Any]:
-    """Wait for a job, and return the object in the last line of its output. Warnings may precede it. Blocks."""
+    """Block until a job exits, and return the JSON object on its last output line. Earlier lines may be warnings."""
     assert process.stdout is not None
     with process:
         output = process.stdout.read(MAX_OUTPUT + 1)

@@ -62,11 +62,10 @@ def check_owner(state: Path) -> None:
 def find_config(
     read: Callable[[], ClusterConfig], state: Path, node: str | None, hostname: str, log: Log
 ) -> tuple[ClusterConfig, tuple[str, ...], bool]:
-    """Return a configuration, the assumptions behind it, and True if only `node` identifies this node.
+    """Return (configuration, messages about the assumptions made, True if only `node` identifies this node).
 
     The configuration comes from corosync.conf. If that file is unusable, this node's last configuration is used or,
     failing that, a minimal configuration for node id `node`.
-
     read: returns the configuration in corosync.conf.
     Raises ConfigError if this node cannot be identified, and OSError.
     """

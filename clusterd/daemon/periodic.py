@@ -143,7 +143,7 @@ class PeriodicTasks:
             self._log.warning(f"join: cannot complete or undo the interrupted join yet: {error}")
 
     async def _publish_values(self) -> None:
-        """Publish what has changed, such as this host's addresses, which `clusterctl link add` needs.
+        """Publish the status values that have changed, such as this host's addresses for `clusterctl link add`.
 
         A separate thread reads the values, because a host can have hundreds of interfaces for its guests.
         """

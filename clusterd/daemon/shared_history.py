@@ -1,11 +1,11 @@
 """Writes lasting changes of membership, quorum, links and stores to the cluster log, which all nodes share.
 
-Each change appears there once, not once per node. The lowest-numbered member of a ring reports what all its members
-see. After a split, each part of the cluster has such a member. Each node reports its own store and its own links, but
-only links to nodes that it still reaches: all links to a stopped host are down.
+Each change is logged once, not once per node. The lowest-numbered member of a ring reports membership and quorum, so
+each partition has one reporter. Each node reports its own store and links. It skips links to unreachable nodes,
+because all links to a stopped host are down.
 
-States are compared a second after a change, so shorter interruptions are not reported. An unstable cluster would soon
-displace older entries. After MAX_RECENT entries in an hour, changes are therefore reported only every five minutes.
+States are compared a second after a change, so shorter interruptions are not reported. After MAX_RECENT entries in an
+hour, changes are reported only every five minutes, so that an unstable cluster does not push out older entries.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ WasWarning = Callable[[], bool | None]
 
 
 class Pace:
-    """Limits the number of entries by combining changes. compare: writes the changes since its last call."""
+    """Rate-limits cluster log entries by combining changes. compare: logs the changes since its last call."""
 
     def __init__(self, write: Write, later: Later, compare: Callable[[], None]) -> None:
         self._write = write
@@ -85,9 +85,9 @@ class RingState:
 def describe_members(
     before: Mapping[NodeId, int], now: Mapping[NodeId, int], left: frozenset[NodeId], config: ClusterConfig
 ) -> str:
-    """Return which members are gone, have restarted or have joined, or "" if there is nothing to report.
+    """Describe which members have left, failed, restarted or joined, or return "" if there is nothing to report.
 
-    before, now: the members' incarnations. Removed nodes are reported by those who remove them.
+    before, now: the members' incarnations. Removed nodes are omitted, because their removal is logged separately.
     left:        see RingState.
     """
     gone = before.keys() & config.votes.keys() - now.keys()

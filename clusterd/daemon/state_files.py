@@ -48,9 +48,9 @@ class StateFiles:
         self._due: ClusterConfig | None = None  # a configuration to write once those files are on disk
 
     def write(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
-        """Write a file in the state directory, with its checksum, and its spare.
+        """Write a file and its spare copy to the state directory, each with a checksum.
 
-        done: called once both are on disk.
+        done: called once both files are on disk.
         """
         path, content = self._directory / name, append_checksum(data)
         unwritten = {path: content, spare_of(path): append_checksum(content)}
@@ -72,7 +72,7 @@ class StateFiles:
             self._writer.write(file, one, partial(written, file))
 
     def write_config(self, config: ClusterConfig) -> None:
-        """Write the new active configuration. Write its copy first, so that a repair never restores an older one."""
+        """Write the new active configuration. Write the spare copy first, so a repair never restores an old version."""
         self._due = config if self._writing else None
         if self._due is None:
             self.write(last_config.NAME, last_config.encode(config))

@@ -1,6 +1,6 @@
-"""Has the store's files read back once a day and on request (cfs/io/verify.py), and repairs them if they are damaged.
+"""Verifies the store's files on disk once a day and on request (cfs/io/verify.py), and repairs any damage.
 
-The last result is kept in the file VERIFIED, so that restarts do not postpone the daily read.
+The last result is kept in the file VERIFIED, so that restarts do not postpone the daily verification.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ _SLOWEST = 2 << 20  # bytes per second, for which a large one gets more time
 
 
 class StoreVerifier:
-    """Verifies one store.
+    """Verifies the files of one store.
 
-    repair: calls `Replica.repair` with the damage.
-    report: called with each result, and with the saved one at the start.
+    repair: calls `Replica.repair` with a description of the damage.
+    report: called with each result, and at startup with the saved result.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class StoreVerifier:
         report: Callable[[Verification], None],
         log: Log,
     ) -> None:
-        """Read the last result. Blocks."""
+        """Load the result of the last verification from disk. This call blocks."""
         self._root, self._replica, self._repair, self._report, self._log = root, replica, repair, report, log
         self._running: asyncio.Task[Verification] | None = None
         self._process: subprocess.Popen[bytes] | None = None
@@ -74,7 +74,7 @@ class StoreVerifier:
             self._process.kill()
 
     def on_store_status(self) -> None:
-        """Read the files soon if the disk has failed, because it may have damaged them."""
+        """Schedule a verification if the disk has failed, because the failure may have damaged the store's files."""
         self._suspect |= bool(self._replica.disk_trouble())
 
     async def _run_when_due(self) -> None:
@@ -142,7 +142,7 @@ class StoreVerifier:
         raise Refused("cannot read the store back while its files are being replaced: try again")
 
     def _read(self, index: int) -> str:
-        """Run the program, and return the damage that it has found. Blocks. Raises Refused."""
+        """Run cfs.io.verify in a child process, wait for it, and return the damage that it found. Raises Refused."""
         command = [*module_command("cfs.io.verify"), str(self._root), str(index)]
         try:
             self._process = process = start_child(

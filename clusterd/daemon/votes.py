@@ -1,4 +1,4 @@
-"""Changes a node's votes for a program of corosync, in a job that takes the same steps as the command."""
+"""Changes a node's votes on behalf of a corosync program, in a job that takes the same steps as clusterctl."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _TIMEOUT = 3600.0
 
 
 async def change_votes(socket: str, node: int, votes: int) -> None:
-    """Give a node this number of votes. socket: the path of this daemon's. Raises ClusterError.
+    """Set a node's number of votes. socket: the path of this daemon's local socket. Raises ClusterError.
 
     The job continues if the caller is cancelled, so that the change does not stop between two steps.
     """

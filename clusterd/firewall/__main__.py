@@ -1,10 +1,11 @@
 """clusterd-firewall: opens the cluster's ports in this host's firewall for the other nodes.
 
-It follows the daemon, which reports the addresses in use, and the kernel, which reports changes to the rules. So the
-rules are restored after an administrator has reloaded the firewall. While a configuration change is unconfirmed, the
-previous addresses stay open too.
+The service watches the daemon for the addresses in use, and the kernel for changes to the rules. It therefore restores
+its rules after an administrator has reloaded the firewall. While a configuration change is unconfirmed, the
+ports also stay open for the previous addresses.
 
-On SIGTERM, it removes its rules, unless systemd is restarting it. If it is killed, they stay until the next start.
+On SIGTERM, the service removes its rules, unless systemd is restarting it. If it is killed, the rules stay until
+its next start.
 """
 
 from __future__ import annotations
@@ -121,7 +122,7 @@ class Follower:
                 asyncio.get_running_loop().call_later(_RETRY, self._changed.set)
 
     async def close_ports(self) -> None:
-        """Remove all rules, and the reported problem."""
+        """Remove all of clusterd's firewall rules, and clear the problem that was reported to the daemon."""
         for _ in range(_ATTEMPTS):
             try:
                 self._firewall.adapt(frozenset())

@@ -71,7 +71,7 @@ class _Rules:
         """The number of rules in each chain."""
 
     def end(self, chain: Chain, place: int, packet: Packet) -> bool:
-        """Return True if a packet certainly does not reach the next rule, whether it is accepted or dropped."""
+        """Return True if the rule at `place` certainly decides the packet's fate, by accepting or dropping it."""
         return self._dropping.fate_by_rule(chain, place, packet) is Fate.DROPPED
 
     def may_drop(self, chain: Chain, place: int, packet: Packet) -> bool:
@@ -97,7 +97,7 @@ def _find_in_chain(chain: Entry, rules: _Rules, packets: Iterable[Packet]) -> It
 
 
 def _strangers(packet: Packet) -> tuple[Packet, Packet]:
-    """Return a packet like this one with another port, and one of another host."""
+    """Return two non-cluster variants of a packet: one with other ports, and one with another peer."""
     address = _STRANGERS[packet.family]
     return (
         packet._replace(source_port=_OTHER_PORT, target_port=_OTHER_PORT),

@@ -23,9 +23,9 @@ class HostFirewall:
         self._zones_for: frozenset[Packet] | None = None  # the packets for which firewalld's zones are open
 
     def adapt(self, packets: frozenset[Packet]) -> list[str]:
-        """Open the firewall for these packets, and for no others of the cluster.
+        """Open the firewall for exactly these packets, and remove the rules that clusterd added for any others.
 
-        Return the obstacles that are left alone. Raises Failed.
+        Return descriptions of the blocking rules that clusterd does not override. Raises Failed.
         """
         if shutil.which("nft") is None:
             return []

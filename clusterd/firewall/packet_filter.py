@@ -82,10 +82,10 @@ class PacketFilter:
     """Evaluates a ruleset."""
 
     def __init__(self, ruleset: str, saved: Mapping[str, str] = MappingProxyType({})) -> None:
-        """
+        """Parse a ruleset.
+
         ruleset: the output of `nft -j list ruleset`.
         saved:   the outputs of `iptables-save`, by family (ip, ip6). They replace the chains that have the same names.
-
         Raises ValueError if the ruleset is invalid.
         """
         self._chains: dict[tuple[str, str, str], _Chain] = {}

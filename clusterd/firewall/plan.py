@@ -1,12 +1,12 @@
 """Plans which rules to add to this host's firewall, and which to remove.
 
-nftables drops a packet if any base chain drops it, whatever the other chains accept. So the rules are inserted into the
-chains that would drop the cluster's packets, directly before the place where they do (barriers.py). All rules before
-that place keep their effect, and a rule against the cluster's own ports or members is left alone.
+nftables drops a packet if any base chain drops it, whatever the other chains accept. clusterd therefore inserts its
+rules into each chain that would drop the cluster's packets, directly before the drop (barriers.py). Earlier rules keep
+their effect. A rule that specifically blocks the cluster's ports or members is not overridden.
 
 Each rule names one address, because iptables misreads rules with sets of addresses, and ufw uses iptables. A comment
-that starts with MARK identifies the rules. firewalld replaces its rules on its own, so it is asked to add them, as rich
-rules with the priority PRIORITY.
+that starts with MARK identifies clusterd's rules. firewalld rewrites its own ruleset, so clusterd asks firewalld to add
+rich rules with the priority PRIORITY instead.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Plan(NamedTuple):
     """The changes that open a firewall for the wanted packets, and for no others.
 
     commands:  commands for `nft -j -f`, in one transaction; empty if nothing has to change.
-    obstacles: the chains that drop the cluster's packets and are left alone, in one sentence each.
+    obstacles: one sentence for each rule that drops the cluster's packets and is not overridden.
     firewalld: None without firewalld; otherwise, True if it drops the cluster's packets.
     """
 
@@ -68,7 +68,7 @@ def _split(address: str) -> tuple[str, int]:
 
 
 def plan_rules(ruleset: str, packets: Collection[Packet]) -> Plan:
-    """Compare a ruleset with the wanted packets.
+    """Return the changes that make a ruleset accept these packets, and remove clusterd's outdated rules.
 
     ruleset: the output of `nft -j list ruleset`.
     Raises ValueError if the ruleset cannot be read.
@@ -143,7 +143,7 @@ def _describe(packet: Packet) -> str:
 
 
 def plan_zones(zones: str, default: str, packets: Iterable[Packet]) -> list[list[str]]:
-    """Return the options for the calls of firewall-cmd that open firewalld's zones, and close what is no longer wanted.
+    """Return the options for each firewall-cmd call that adds clusterd's missing rules or removes outdated ones.
 
     zones:   the output of `firewall-cmd --list-all-zones`.
     default: the name of the default zone, which applies to all interfaces without a zone.

@@ -44,7 +44,7 @@ def _cluster(cluster: Mapping[str, Any], now: float) -> list[str]:
 
 
 def _verdict(cluster: Mapping[str, Any]) -> str:
-    """Return who has the arbiter's vote."""
+    """Describe which nodes have the arbiter's vote."""
     if not cluster["nodes"]:
         return "no node is connected"
     holders = sorted({member for node in cluster["nodes"] if node["vote"] for member in node["members"]})
@@ -52,7 +52,7 @@ def _verdict(cluster: Mapping[str, Any]) -> str:
 
 
 def _is_majority(node: Mapping[str, Any]) -> bool:
-    """Return True if the record does not matter, because the node is together with more than half of the nodes."""
+    """Return True if the node's partition has more than half of the nodes. The arbiter's record is then irrelevant."""
     return 2 * len(node["members"]) > len(node["configured"])
 
 
@@ -63,7 +63,7 @@ def _node(node: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _vote(node: Mapping[str, Any]) -> str:
-    """Return the reason for the node's vote, or only the vote for a node of corosync."""
+    """Explain why a node has or lacks the arbiter's vote. For a corosync node, state only whether it has the vote."""
     if node["reason"] is None:
         return "has the vote" if node["vote"] else "no vote"
     return EXPLANATIONS[Reason[node["reason"].upper()]]

@@ -1,4 +1,4 @@
-"""Describes what the arbiter means for the cluster now, for `clusterctl status`."""
+"""Describes the arbiter's state and its effect on the cluster, for `clusterctl status`."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def summarize(status: Status) -> str:
 
 
 def nodes_without_arbiter(status: Status) -> list[Node]:
-    """Return the online nodes that have no vote from the arbiter themselves. They count the vote of the others."""
+    """Return the online nodes that do not get the arbiter's vote directly, but count it through other members."""
     return [node for node in status["nodes"] if node["online"] and "NV" in (node.get("qdevice") or "").split(",")]
 
 
@@ -73,15 +73,15 @@ def _missing_writes(status: Status, witness: WitnessInfo) -> str:
 
 
 def _holders_with_failed_disks(status: Status, witness: WitnessInfo) -> list[str]:
-    """Return the holders that are running, but cannot join this ring."""
+    """Return the names of the running nodes that have the newest writes, but left the ring after a disk failure."""
     holders = [node for node in status["nodes"] if node["id"] in witness["holders"]]
     return [node["name"] for node in holders if node.get("gives_way") == "disk_failed"]
 
 
 def needed_holders(status: Status, device: QuorumDevice) -> list[str]:
-    """Return the nodes without which the others cannot continue.
+    """Return the names of the nodes that the cluster needs because only they have the newest writes.
 
-    A majority has all writes, whatever the arbiter has recorded before.
+    Return [] if a majority is online, because a majority has all writes, whatever the arbiter has recorded.
     """
     votes = sum(node["votes"] for node in status["nodes"])
     here = sum(node["votes"] for node in status["nodes"] if node["online"])
@@ -105,9 +105,9 @@ def _names(status: Status, nodes: Sequence[int]) -> list[str]:
 
 
 def witness_problem(status: Status, repair_hint: str | None = None) -> Problem | None:
-    """Return the problem if this part of the cluster lacks the newest writes, or the arbiter cannot tell.
+    """Return a problem if this partition lacks the newest writes, or if the arbiter has no record of who has them.
 
-    repair_hint: what to do if they were in the damaged store of a member.
+    repair_hint: the fix to suggest if those writes were in a member's damaged store.
     """
     device = status.get("qdevice")
     witness = None if device is None else device["witness"]
@@ -180,7 +180,7 @@ def setup_command(device: QuorumDevice) -> str:
 
 
 def join_connection_problems(found: Sequence[Problem], name_of: Callable[[int], str]) -> list[Problem]:
-    """Return the problems, with one instead of several nodes' reports that they lack a connection for one reason."""
+    """Return the problems, merging those in which several nodes cannot reach the arbiter for the same reason."""
     groups: dict[tuple[str, str, str | None], list[Problem]] = {}
     for one in found:
         if "cause" in one:

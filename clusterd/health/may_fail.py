@@ -1,4 +1,4 @@
-"""Words the prediction of clusterd/node/tolerance.py, as it appears in `status`."""
+"""Describes for `status` which failures the cluster can survive, as predicted by clusterd/node/tolerance.py."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _FIXES = {
 
 
 def describe_obstacle(status: Status) -> str:
-    """Return why fewer may fail than the votes allow, as a clause; "" if the votes are the only limit."""
+    """Explain in a clause why the cluster tolerates fewer failures than its votes allow; "" if only votes limit it."""
     tolerance = status.get("tolerance")
     if tolerance is None or tolerance["obstacle"] not in _CAUSES:
         return ""
@@ -45,10 +45,10 @@ def describe_obstacle(status: Status) -> str:
 
 
 def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: bool = False) -> str:
-    """Return a sentence about what may fail, or "" if the cluster cannot write.
+    """Return a sentence about which nodes may fail without stopping writes, or "" if the cluster cannot write.
 
-    after_list:   the sentence before has named the nodes, so this one may call them "them".
-    with_arbiter: it has named the arbiter too.
+    after_list:   True if the preceding sentence names the nodes, so that this one can refer to them as "them".
+    with_arbiter: True if the preceding sentence also names the arbiter.
     """
     nodes, count = status["may_fail"]["nodes"], status["tolerance"]["count"]
     if status["tolerance"]["obstacle"] == "no_writes":
@@ -69,7 +69,7 @@ def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: b
 
 
 def tolerance_problem(status: Status) -> Problem | None:
-    """Return a warning if fewer may fail than the votes allow, unless another problem explains that."""
+    """Return a warning if the cluster tolerates fewer failures than its votes allow, and no other problem shows why."""
     fix = _FIXES.get(status["tolerance"]["obstacle"])
     if fix is None:
         return None

@@ -65,7 +65,7 @@ def error(check: str, node: int | None, text: str, fix: str | None, *, code: str
 
 
 def warning(check: str, node: int | None, text: str, fix: str | None, *, code: str, since: float = 0.0) -> Problem:
-    """Return a problem with which the cluster keeps working. The arguments are those of `error`."""
+    """Return a problem that does not stop the cluster from working. The arguments are the same as for `error`."""
     return {**error(check, node, text, fix, code=code, since=since), "severity": "warning"}
 
 
@@ -138,12 +138,12 @@ def _read_problem(found: Mapping[str, object]) -> Problem:
 
 
 def _read_time(found: object) -> float:
-    """Return a Unix time of another node, or 0 if it is missing or no date can be made of it."""
+    """Return a Unix time that another node has reported, or 0 if it is missing or out of range."""
     return float(found) if isinstance(found, int | float) and 0 < found < 1 << 33 else 0.0
 
 
 def postpone_fixes(found: Iterable[Problem], status: Status) -> list[Problem]:
-    """Return the problems. Fixes that change the cluster say so if that is impossible now."""
+    """Return the problems. Without quorum, prefix each fix that changes the cluster with "First restore the quorum"."""
     return [
         {**one, "fix": after_quorum(one["fix"], status)} if one["fix"] and one["code"] in _FIXED_BY_CHANGES else one
         for one in found
@@ -234,7 +234,11 @@ def disk_hint(name: str) -> str:
 
 
 def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str]:
-    """Return why a node is offline, and the fix. path: None if all its links are up. me: this node's name."""
+    """Return why a node is offline, and the suggested fix.
+
+    path: a failed path to that node; None if all its links are up.
+    me:   this node's name.
+    """
     doctor = f"on {name}: clusterctl doctor"
     if path is None:
         return f"{name} is offline", doctor
@@ -252,7 +256,7 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
 
 
 def describe_path(path: PathRow, me: str) -> str:
-    """Return why a path is down, in words that are right on every node. me: the node at which the path begins."""
+    """Explain why a path is down, naming the nodes so that any node can show the text. me: the path's source node."""
     texts: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: f"{path.name} does not receive {me}'s packets on link {path.link}",
         PathCode.WRONG_KEY: f"{path.name} and {me} use different cluster keys",
@@ -306,10 +310,10 @@ def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Pr
 def _group_pairs(
     link: int, trouble: str, pairs: dict[tuple[int, int], str], members: list[int], name_of: NameOf
 ) -> Iterable[tuple[int | None, str]]:
-    """Yield a node and a text: once if the link has this trouble everywhere, otherwise for each node or pair.
+    """Yield (node id or None, message) for a faulty link: once if all pairs are affected, otherwise per node or pair.
 
-    trouble: the predicate of the sentences.
-    pairs:   two nodes -> the reason, or "".
+    trouble: the verb phrase for the messages, such as `is down`.
+    pairs:   each affected pair of nodes -> the reason, or "".
     """
     if len(members) > 2:
         if len(pairs) == len(list(combinations(members, 2))):
@@ -461,7 +465,7 @@ def certificate_problem(node: int, name: str, reason: str) -> Problem:
 
 
 def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
-    """Return the problem of a node that has refused a newcomer. address: that of the refusing node."""
+    """Return the problem for another program's attempt to add `newcomer`. address: the refusing node's address."""
     text = f"another program tried to add {newcomer}, which only clusterctl can do"
     return warning("programs", node, text, f"on {newcomer}: clusterctl join {address}", code="foreign_join")
 

@@ -1,4 +1,4 @@
-"""Finds the next step for a node that has refused a change for lack of quorum."""
+"""Suggests what to do after a node has refused a change for lack of quorum."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def regain_quorum(status: Status) -> str:
-    """Return what makes changes possible again on a node that has refused one."""
+    """Return advice on how to make a node accept changes again after it has refused one."""
     away = [node["name"] for node in status["nodes"] if not node["online"] and not node["local"]]
     if status["cluster"].get("removed"):
         return "this node was removed from the cluster, so run the command on a member"

@@ -10,13 +10,12 @@ KEY = "clusterd/version"
 
 
 class RunningVersion(NamedTuple):
-    """The program that a node runs.
+    """The version of clusterd that a node runs.
 
-    since: Unix time at which its daemon started.
-    level: the highest store level that it supports (cfs/limits.py).
+    since: Unix time at which the node's daemon started.
+    level: the highest store level that this version supports (cfs/limits.py).
     build: `compiled` or `interpreted`.
-
-    Unknown fields are None.
+    A field is None if its value is unknown.
     """
 
     version: str

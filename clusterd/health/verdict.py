@@ -32,7 +32,7 @@ def cluster_state(status: Status, options: QuorumOptions) -> ClusterState:
 
 
 class VerdictSummary:
-    """Writes the summary. The nodes that must return are recomputed only if the votes or the options have changed."""
+    """Builds the quorum summary of `status`. Caches which nodes must return until the votes or options change."""
 
     def __init__(self) -> None:
         self._known: tuple[object, str] = (None, "")
@@ -94,6 +94,6 @@ def _needed(standing: ClusterState, options: QuorumOptions, name_of: Callable[[i
 
 
 def _is_plain(options: QuorumOptions) -> bool:
-    """Return True if a fixed number of votes decides, so that no simulation is needed."""
+    """Return True if quorum depends only on a fixed number of votes, so that no simulation is needed."""
     special = (options.two_node, options.waits_for_all, options.last_man_standing, options.auto_tie_breaker)
     return not (any(special) or options.tracks_expected or options.device or options.forced)

@@ -1,4 +1,4 @@
-"""Starts processes without systemd: those that outlive their starter, and the daemon's own children."""
+"""Starts processes without systemd: detached processes that outlive their parent, and the daemon's own children."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[b
 def start_child(command: Sequence[str], *, trusted: bool, **options: Any) -> subprocess.Popen[bytes]:
     """Start a child of the daemon without input, at ordinary priority and without capabilities. Raises OSError.
 
-    Do not call it on the loop's thread: that must keep its capabilities, because it executes the daemon at a restart.
+    Do not call this on the event loop's thread, which needs its capabilities to re-execute the daemon on a restart.
 
-    trusted: the program is part of clusterd. If not, it runs as `nobody` where the daemon runs as root.
+    trusted: the program is part of clusterd. If not, it runs as `nobody` when the daemon runs as root.
     options: for Popen.
     """
     kernel.clear_ambient_capabilities()

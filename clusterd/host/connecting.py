@@ -21,7 +21,7 @@ def open_connection(host: str, port: int) -> socket.socket:
 
 
 def connect_within(host: str, port: int, connect: Callable[[], _T]) -> _T:
-    """Limit the time for a connection, because a socket's timeout does not apply to the lookup of the name."""
+    """Call `connect` with an overall time limit, because a socket's timeout does not cover the name lookup."""
     return call_within(NAME_TIMEOUT + CONNECT_TIMEOUT, connect, f"{host}, port {port} was not resolved and reached")
 
 

@@ -19,7 +19,7 @@ MAX_AGE = 2 * 86400.0
 
 
 class LastRun(NamedTuple):
-    """The last run of the daily backup. time: Unix time of its end or, before the first one, of enabling the timer."""
+    """The last daily backup. time: Unix time when it ended, or when the timer was enabled if none has run."""
 
     failed: bool
     time: float

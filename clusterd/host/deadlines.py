@@ -1,4 +1,4 @@
-"""Puts a deadline on what has none of its own: other programs, name resolution, and calls that can hang."""
+"""Adds timeouts to operations that have none: other programs, name resolution, and calls that can hang."""
 
 from __future__ import annotations
 
@@ -48,10 +48,10 @@ def run_command(
 
 
 def call_within(seconds: float, function: Callable[[], _T], problem: str, *, changes: bool = False) -> _T:
-    """Return a function's result, or raise its error. It runs in a thread, which is abandoned after `seconds`.
+    """Run a function in a thread, and return its result or raise its error. Abandon the thread after `seconds`.
 
-    problem: the start of the message, such as "the name server did not respond".
-    Raises the same errors after the timeout as `run_command`.
+    problem: the start of the timeout's error message, such as "the name server did not respond".
+    On a timeout, raises OutcomeUnknown if `changes` is True, otherwise Timeout.
     """
     result: Future[_T] = Future()
 
@@ -82,7 +82,7 @@ def look_up(name: str) -> list[tuple[Any, ...]]:
 
 
 def full_name(name: str = "") -> str:
-    """Return a host's name with its domain, by default that of this host, or without it after NAME_TIMEOUT."""
+    """Return the fully qualified name of a host (by default this one), or the plain name if the lookup times out."""
     try:
         return call_within(NAME_TIMEOUT, lambda: socket.getfqdn(name), "no answer")
     except Timeout:

@@ -1,4 +1,4 @@
-"""Tries writing to a disk, in a process of its own.
+"""Tests whether a disk accepts writes, using a separate process.
 
 A thread that waits for a frozen or hanging disk cannot be killed, and its process cannot exit. So a command that only
 checks a disk leaves the writing to a process that it can abandon.
@@ -36,7 +36,7 @@ def time_writes(directory: Path, count: int) -> list[float]:
 
 
 def require_response(directory: Path) -> None:
-    """Raise Timeout if the disk of a directory hangs. Other failures are left to the write that follows."""
+    """Raise Timeout if the directory's disk hangs. Ignore other failures, which the caller's own write will report."""
     from clusterd.control.client_errors import Timeout
 
     if _run_probe(directory, 1) is None:

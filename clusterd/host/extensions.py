@@ -27,13 +27,12 @@ _read_all = cache(importlib.metadata.entry_points)  # each call reads the metada
 
 
 class ProblemSource(NamedTuple):
-    """The problems of a service that publishes a status value on each node.
+    """Finds the problems of an add-on service that publishes a status value on each node.
 
-    files: takes the status and the text of `.vmlist`, and returns the paths of at most 100 files that `find` needs.
-    find:  takes the status, the nodes' values, and the texts of `.vmlist` and of those files that exist, by path.
-    Neither is called unless some node has the value.
-
-    checks: the reference of more rows for CHECKS in admin/doctor/run.py. `status` does not import them.
+    files:  takes the status and the text of `.vmlist`, and returns the paths of at most 100 files that `find` needs.
+    find:   takes the status, the nodes' values, and path -> text for `.vmlist` and for those files that exist.
+    checks: a `module:attribute` reference to more rows for CHECKS in admin/doctor/run.py. `status` does not import it.
+    `files` and `find` are called only if some node has published the value.
     """
 
     key: str
@@ -49,7 +48,7 @@ def entry_points(group: str) -> dict[str, str]:
 
 
 def load(reference: str) -> Any:
-    """Import and return what a reference names."""
+    """Import and return the object that a `module` or `module:attribute` reference names."""
     module, _, attribute = reference.partition(":")
     return getattr(import_module(module), attribute) if attribute else import_module(module)
 

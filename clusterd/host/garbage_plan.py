@@ -5,7 +5,7 @@ creates new ones. Its young generation therefore grows unnoticed, until one coll
 collects young objects whenever the event loop has worked for some time, which limits their number.
 
 A full collection cannot be split. It only has to find the few reference cycles that lived long enough to become old.
-It runs when the daemon has little to do, and the longer it takes, the less often.
+It runs when the daemon has little to do. The longer it takes, the less often it runs.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class GarbagePlan:
         Repeater(loop).every(CHECK, self._check)
 
     def on_work(self, seconds: float) -> None:
-        """Count the duration of a callback of the loop. Never collects before it returns."""
+        """Record the duration of an event loop callback. A collection that is due is scheduled, not run here."""
         self._worked += seconds
         if self._worked >= WORK:
             self._worked = 0.0

@@ -140,9 +140,9 @@ def _attributes(data: bytes) -> dict[int, bytes]:
 
 
 def encode_lab_addresses(address: str) -> bytes:
-    """Encode the addresses that a lab's node publishes instead of its host's: one for each possible link.
+    """Encode the loopback addresses that a lab node publishes instead of its host's: one for each possible link.
 
-    address: its address on link 0. If this is a real address, the node publishes those of its host.
+    address: the node's address on link 0. If it is not a loopback address, the host's addresses are published.
     """
     parts = address.split(".")
     if parts[0] != "127" or len(parts) != 4:

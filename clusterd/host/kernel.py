@@ -3,8 +3,8 @@
 For example, conda-forge builds Python for older systems, without os.pidfd_open, signal.pidfd_send_signal and
 os.memfd_create. Linux has had these functions since version 5.3, so this module can call them through the C library.
 
-No Python has functions that change the user of a single thread. Those of the C library change all threads, and wait
-forever for a thread that is blocked by a hung disk. They are used only on platforms that are not listed here.
+Python cannot change the user of a single thread. The C library's functions change all threads, and wait forever for a
+thread that is blocked by a hung disk. This module uses them only on platforms that are missing from _SET_USER.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def clear_ambient_capabilities() -> None:
 
 
 def forbid_tracing() -> None:
-    """Keep other processes of this user out of this process's memory and descriptors. Raises OSError."""
+    """Prevent other processes of this user from accessing this process's memory and descriptors. Raises OSError."""
     _call("prctl", _SET_DUMPABLE, 0, 0, 0, 0)
 
 

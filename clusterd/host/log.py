@@ -71,7 +71,7 @@ def configure_logging(level: str = "info", stream: TextIO | None = None) -> Boun
 
 
 def _capture_exceptions(log: BoundLogger) -> None:
-    """Log what ends the process or a thread, and the warnings of `logging`, which asyncio and uvicorn use."""
+    """Log uncaught exceptions of all threads, and warnings from the `logging` module, which asyncio and uvicorn use."""
     import logging
     import threading
 
@@ -94,7 +94,7 @@ def _capture_exceptions(log: BoundLogger) -> None:
 
 
 class _Lines:
-    """The last structlog processor, which turns an event dict into its line and those of its traceback."""
+    """The last structlog processor, which formats an event as one log line, followed by the lines of any traceback."""
 
     def __init__(self, journal: bool) -> None:
         self._journal = journal

@@ -45,7 +45,7 @@ def release_startup_memory() -> None:
 
 
 def find_ring_code() -> list[AddressRange]:
-    """Return the machine code of the interpreter and of the compiled cores, except what runs only at import."""
+    """Return the address ranges of the interpreter's and compiled cores' machine code, except import-time code."""
     mappings = list(_unchanged_mappings())
 
     def mapping_at(address: int) -> list[AddressRange]:
@@ -68,7 +68,7 @@ def _address_of(library: ctypes.CDLL, symbol: str) -> int:
 
 
 def _unchanged_mappings() -> Iterator[AddressRange]:
-    """Return the read-only, private mappings of files whose pages all equal those of the file (proc(5), smaps).
+    """Yield the read-only, private file mappings that have no modified pages (proc(5), smaps).
 
     The dynamic linker changes some pages before it makes them read-only. Unmapping them would lose these changes.
     """

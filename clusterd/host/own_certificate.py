@@ -1,6 +1,6 @@
 """Loads a node's own certificate: one that the administrator has obtained from an authority outside the cluster.
 
-The daemon, the web service and `clusterctl certificate` all judge it here, so they agree on whether it can be used.
+The daemon, the web service and `clusterctl certificate` all use this module, so they agree on whether it is usable.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ class OwnCertificate(NamedTuple):
     end: float
 
     def is_due(self, now: float) -> bool:
-        """Return True if it should have been renewed. A short-lived one is due in the last quarter of its life."""
+        """Return True if renewal is overdue. A short-lived certificate is overdue in the last quarter of its life."""
         return self.end - now < min(WARNING_TIME, (self.end - self.start) / 4)
 
 
 def load_own_certificate(chain: bytes, key: bytes) -> OwnCertificate:
-    """Load a chain of certificates and its key, both in PEM format, whatever their dates. Raises UnusableError."""
+    """Load a certificate chain and its key, both in PEM format, without checking the dates. Raises UnusableError."""
     if max(len(chain), len(key)) > MAX_BYTES:
         raise UnusableError(f"a file is larger than {MAX_BYTES // 1024} KiB")
     if b"PRIVATE KEY-----" not in key:

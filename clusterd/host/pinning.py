@@ -15,9 +15,10 @@ def name_of(descriptor: int) -> Path:
 
 @contextmanager
 def pin(path: str | Path, *, follow: bool = False) -> Iterator[Path]:
-    """Yield the `name_of` a file without opening it, because opening a device can have effects. Raises OSError.
+    """Pin a file with an O_PATH descriptor, and yield a path that always refers to that file. Raises OSError.
 
-    Errors inside the block show the real path. follow: if the file is a symbolic link, pin its target instead.
+    The file is not really opened, because opening a device can have side effects. Errors inside the block show the
+    real path. follow: if the file is a symbolic link, pin its target instead.
     """
     descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC | (0 if follow else os.O_NOFOLLOW))
     try:

@@ -1,7 +1,7 @@
 """Adapts clusterd's defaults to a host on which the web server of Proxmox VE, pveproxy, is installed.
 
 pveproxy always listens on clusterd's usual TCP port, and reads /etc/pve as an unprivileged user. The defaults depend on
-the installed program, not on the running one: at boot, clusterd-web would otherwise take the port first.
+whether pveproxy is installed, not on whether it is running. Otherwise, clusterd-web could take the port first at boot.
 """
 
 from __future__ import annotations

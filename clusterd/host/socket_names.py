@@ -1,7 +1,7 @@
-"""Takes libqb's socket names, and keeps them while this service restarts.
+"""Binds libqb's socket names, and keeps them bound while this service restarts.
 
 The names are in the abstract namespace, which has no permissions: any local user can take a name that is free, and then
-answer the programs of root. Therefore systemd keeps the listening sockets across restarts (sd_notify(3), FDSTORE), and
+answer root's programs. Therefore systemd keeps the listening sockets across restarts (sd_notify(3), FDSTORE), and
 they stay open when this process runs a new version. Only stopping the service releases them.
 """
 
@@ -22,11 +22,11 @@ _UCRED = struct.Struct("=iII")
 
 
 class NameTaken(Exception):  # noqa: N818
-    """Another process has one of the names."""
+    """Raised if another process has already bound one of libqb's socket names."""
 
 
 class Holder(NamedTuple):
-    """The process that listens on a name."""
+    """The process that listens on one of libqb's socket names."""
 
     pid: int
     uid: int

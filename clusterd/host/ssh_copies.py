@@ -1,7 +1,7 @@
-"""Keeps root's copies of the SSH keys in the tree.
+"""Maintains root's local copies of the SSH keys that are stored in the replicated tree.
 
-Lesser users can change the tree, so only root adds a key to a copy (clusterd/admin/ssh_host.py). The tree can take a
-key away, because a removed node must lose its access to all hosts.
+Users other than root can change the tree, so only root adds keys to a copy (clusterd/admin/ssh_host.py). Deleting a key
+from the tree does remove it from the copies, because a removed node must lose its access to all hosts.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ def home() -> Path:
 
 
 def list_copies() -> dict[str, Path]:
-    """Return the path of each copy, by the path in the tree. SSH reads them beside the files that root edits."""
+    """Return path in the tree -> path of its local copy. SSH reads the copies in addition to root's own files."""
     return {KNOWN_HOSTS: SERVER / "ssh_known_hosts2", AUTHORIZED_KEYS: home() / "authorized_keys2"}
 
 
 def plain_keys(source: str, text: str) -> dict[str, str]:
-    """Return the lines that have neither options nor patterns, as line without its comment -> comment.
+    """Parse the key lines that have no options or host patterns. Return a map from each line's key to its comment.
 
     source: KNOWN_HOSTS or AUTHORIZED_KEYS.
     """
@@ -44,7 +44,7 @@ def plain_keys(source: str, text: str) -> dict[str, str]:
 
 
 def read_copy(source: str) -> dict[str, str] | None:
-    """Return the `plain_keys` of a copy, or None if the file is missing, a link, or somebody else's. Raises OSError."""
+    """Return the keys in a copy, or None if it is missing, a symlink or not written by clusterd. Raises OSError."""
     path = list_copies()[source]
     if path.is_symlink() or not os.path.lexists(path):
         return None
@@ -53,7 +53,7 @@ def read_copy(source: str) -> dict[str, str] | None:
 
 
 def write_copy(source: str, keys: Iterable[tuple[str, str]]) -> None:
-    """Replace a copy, or the link in its place. Raises OSError."""
+    """Write these keys to the local copy of `source`, replacing any file or symlink there. Raises OSError."""
     path, text = list_copies()[source], "".join(f"{key} {comment}".strip() + "\n" for key, comment in keys)
     path.parent.mkdir(mode=0o700, exist_ok=True)
     write_durably(path, (HEADER + text).encode())
@@ -61,7 +61,7 @@ def write_copy(source: str, keys: Iterable[tuple[str, str]]) -> None:
 
 
 def withdraw(source: str, text: str) -> int:
-    """Remove the keys from a copy that the text of its source lacks, and return their number. Raises OSError."""
+    """Remove keys that are not in `text` from the local copy of `source`. Return their number. Raises OSError."""
     copied, listed = read_copy(source) or {}, plain_keys(source, text)
     kept = [(key, comment) for key, comment in copied.items() if key in listed]
     if len(kept) < len(copied):

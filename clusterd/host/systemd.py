@@ -75,7 +75,7 @@ class Notifier:
         self._send("WATCHDOG=1", keep=False)
 
     def start_watchdog(self, tasks: Repeater) -> None:
-        """Call `alive` now and then regularly, if the service has a watchdog."""
+        """Call `alive` immediately and at regular intervals, if the service has a watchdog."""
         if self.watchdog_interval is not None:
             tasks.every(self.watchdog_interval, self.alive, first=0)
 

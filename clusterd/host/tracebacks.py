@@ -48,7 +48,7 @@ class Tracebacks:
         return event
 
     def _admit(self, place: Hashable) -> None:
-        """Drop the event if this place has been logged recently."""
+        """Drop the event if an error from the same place in the code has been logged recently."""
         now = self._clock()
         self._logged = {one: at for one, at in list(self._logged.items()) if now < at + REPEAT}
         if place not in self._logged and len(self._logged) >= MAX_PLACES:

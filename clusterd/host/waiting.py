@@ -1,4 +1,4 @@
-"""Waits for a condition that no event announces, by polling it until a deadline."""
+"""Polls a condition until a deadline, for cases in which there is no event to wait for."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _T = TypeVar("_T")
 
 
 class Deadline:
-    """Paces a loop that needs more than `wait_until`, such as one that retries after an exception.
+    """A deadline for polling loops that cannot use `wait_until`, such as loops that retry after an exception.
 
     timeout: seconds from now, or None for no limit.
     """

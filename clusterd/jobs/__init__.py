@@ -1,1 +1,1 @@
-"""Holds the work that both commands and the daemon need done. The daemon runs each job in a process of its own."""
+"""Contains the jobs that both commands and the daemon run. The daemon runs each job in a separate process."""

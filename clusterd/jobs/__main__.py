@@ -1,7 +1,7 @@
 """Runs one job for the daemon (clusterd/daemon/job_runner.py): python -m clusterd.jobs SOCKET JOB [ARGUMENT...]
 
-Prints the result as one line of JSON, or {"error": ...}. A daemon may start the jobs of a later version after an
-update, so names and arguments must stay.
+Prints the result as one line of JSON, or {"error": ...}. After an update, an old daemon may start the new version's
+jobs, so job names and arguments must not change.
 """
 
 from __future__ import annotations

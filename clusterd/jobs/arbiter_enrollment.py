@@ -30,7 +30,7 @@ ENABLE_TLS = "remove `-s off` from the options of corosync-qnetd in /etc/default
 
 
 class NoTls(Failed):
-    """An arbiter that does not offer TLS."""
+    """Raised if the arbiter does not offer TLS."""
 
 
 def enroll(
@@ -64,7 +64,7 @@ def enroll(
 
 
 def check_token(host: str, port: int, cluster: str, token: str, former: bytes) -> bool:
-    """Raise the error that `enroll` would raise, and change nothing. Return False if the arbiter cannot check this."""
+    """Check the token without using it up, raising the errors of `enroll`. Return False if the arbiter cannot check."""
     return _ask(host, port, cluster, token, Stage.CHECK, b"", former).stage == Stage.CHECK
 
 
@@ -84,7 +84,7 @@ def is_enrolled(host: str, port: int, cluster: str, credentials: DeviceCredentia
 
 
 def confirm(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> None:
-    """Make a provisional key the cluster's only one. This can be repeated. Raises Denied and Failed."""
+    """Make a provisional key the only one that the arbiter accepts. Safe to repeat. Raises Denied and Failed."""
     _ask(host, port, cluster, credentials, Stage.CONFIRM)
 
 
@@ -128,7 +128,7 @@ def measure_clock(host: str, port: int, cluster: str, credentials: DeviceCredent
 
 @contextlib.contextmanager
 def connect(host: str, port: int, cluster: str, permission: str | DeviceCredentials) -> Iterator[ssl.SSLSocket]:
-    """Open a TLS connection to the arbiter. With credentials, its certificate must be from their authority.
+    """Open a TLS connection to the arbiter. If `permission` holds credentials, verify the arbiter against their CA.
 
     Raises Denied and Failed, also for errors within the `with` block.
     """

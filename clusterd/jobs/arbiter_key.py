@@ -32,7 +32,8 @@ def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> s
     """Replace the cluster's key for the arbiter if a removed node has it. Return what was created and why, or "".
 
     dry_run: only return that text.
-    replace: do so even if the file names no removed node, which could have deleted its own line.
+    replace: replace the key even if its file lists no removed node. That node could have deleted itself from the list.
+
     Raises a ClientError if the arbiter cannot be reached. The daemon then tries again later.
     """
     present, revision = read_credentials(client)

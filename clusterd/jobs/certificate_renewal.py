@@ -165,9 +165,9 @@ def renew_certificates(client: Client, force: bool = False, replace: bool = Fals
 
 
 def _remove_obstacles(client: Client, steps: list[dict[str, Any]]) -> None:
-    """Delete directories where the steps need a file, and files where they need a directory.
+    """Delete directories where the transaction needs a file, and files where it needs a directory.
 
-    A removed node could have put them there, so that the keys which it knows are never replaced.
+    A removed node could have created them to block the replacement of the keys that it knows.
     """
     needed = {step["path"]: "file" for step in steps if step["op"] == "put"}
     for path in (step["path"] for step in steps if step["op"] == "mkdir"):

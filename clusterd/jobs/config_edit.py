@@ -64,9 +64,10 @@ def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcont
 
 
 def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Waiting) -> dict[str, Any]:
-    """Wait until all nodes have confirmed the active change, if it needs that. Return `active` with `confirmed`.
+    """Wait until all nodes have confirmed the active change. Return `active` with the field `confirmed` added.
 
-    active: the daemon's answer to the change. `confirmed` is None if the change needs no confirmation.
+    active: the daemon's answer to the change. If the change needs no confirmation, `confirmed` is None.
+
     Raises Failed if the change was rolled back, and OutcomeUnknown if there is no outcome in time.
     """
     if (window := active.get("confirm_s")) is None:
@@ -104,7 +105,7 @@ def change_votes(
 ) -> None:
     """Change a node's votes one at a time, so that two parts of a split network can never both be quorate.
 
-    apply:   applies the edit that leads to this number of votes, instead of `change_config`.
+    apply:   called instead of `change_config` for each step, with the edit and the resulting number of votes.
     dry_run: only check the first step, because the others are valid only after it.
     """
     edits = plan_votes(node, configured_votes(client, node), wanted)
@@ -122,11 +123,11 @@ def change_votes(
 
 @contextmanager
 def device_on_standby(client: Client) -> Iterator[None]:
-    """Take the quorum device's votes away, because nodes' votes can change only without them (quorum/overlap.py).
+    """Set the quorum device's votes to 0 during the block, so that the nodes' votes can change (quorum/overlap.py).
 
-    Afterwards, give the device the votes that suit the nodes. If this fails, the lowest-numbered member completes it
-    (server/admission/device_votes.py). If the members need the device's vote, it stays. They can then still remove
-    dead nodes, unless they could disagree about it.
+    Afterwards, set the device's votes to suit the nodes. If that fails, the lowest-numbered member does it later
+    (server/admission/device_votes.py). The device keeps its votes if the members need them for quorum. The members can
+    then still remove dead nodes, unless they could disagree about the removal.
     """
     with suppress(ConfigRefused):
         change_device_votes(client, lambda _: 0)
@@ -138,7 +139,7 @@ def device_on_standby(client: Client) -> Iterator[None]:
 
 
 def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) -> None:
-    """Change the device's votes one at a time, until they are as `wanted` returns. Do nothing without a device."""
+    """Change the quorum device's votes, one at a time, to the number that `wanted` returns, if there is a device."""
     while True:
         draft = read_draft(client)
         votes = wanted(draft)
@@ -148,10 +149,11 @@ def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) ->
 
 
 def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], object] | None = None) -> None:
-    """Check the first step of an edit for which the quorum device must stand by, without changing anything.
+    """Dry-run the first step of an edit that requires the quorum device to have no votes (`device_on_standby`).
 
-    preview: checks the edit itself, if it is the first step.
-    Raises ConfigRefused if the nodes refuse it.
+    preview: checks the edit itself. It is called if the device has no votes, or cannot give them up.
+
+    Raises ConfigRefused if the nodes refuse the edit.
     """
     if device_section.device_votes(read_draft(client)):
         with suppress(ConfigRefused):  # as in `device_on_standby`

@@ -39,7 +39,7 @@ def read_folder(
 ) -> tuple[dict[str, DiscardedEntry], str]:
     """Return path -> quarantined entry, and the reason some entries could not be read, or "".
 
-    rights: those of the daemon's user, because the daemon specifies the folder.
+    rights: a context that switches to the daemon user's rights. It is needed because the daemon chose the folder.
     """
     try:
         with rights or nullcontext():
@@ -84,7 +84,7 @@ def compare_entries(client: Client, ident: str, chosen: list[DiscardedEntry]) ->
 
 
 def read_file(found: dict[str, DiscardedEntry], path: str) -> dict[str, Any]:
-    """Return a quarantined file with its content. Raises Conflict if it is no file, and Failed if it is incomplete."""
+    """Return a quarantined file with its content. Raises Conflict if it is not a file, and Failed if incomplete."""
     kept = found.get(path)
     if kept is None or kept.type != "file":
         raise Conflict(
@@ -97,7 +97,7 @@ def read_file(found: dict[str, DiscardedEntry], path: str) -> dict[str, Any]:
 
 
 def read_item(client: Client, ident: str, path: str) -> dict[str, Any]:
-    """Return the entries of a quarantined item, or the content of one file in base64. path: "" for the entries."""
+    """List the entries of a quarantined item if `path` is "". Otherwise, return that file's content in base64."""
     folder = find_folder(client.discarded()["discarded"], ident)
     found, _ = read_folder(folder)
     chosen = select_entries(found, [path] if path else [])

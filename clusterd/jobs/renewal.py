@@ -1,4 +1,4 @@
-"""Renews what expires or what a removed node knows, for `clusterctl updatecerts` and once a day for the daemon."""
+"""Renews expiring certificates and keys known to removed nodes, for `clusterctl updatecerts` and the daily job."""
 
 from __future__ import annotations
 

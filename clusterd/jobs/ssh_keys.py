@@ -99,7 +99,7 @@ def forget_removed_nodes(client: Client, dry_run: bool = False) -> list[str]:
 
 
 def forget_node(client: Client, node: str) -> None:
-    """Delete the keys of a removed node from the shared files, whatever it has done to its other files."""
+    """Delete a removed node's keys from the shared SSH files, even if its `ssh_known_hosts` file is missing."""
     _change(client, (), lambda files: remove_keys(files, [node]), (), False)
 
 
@@ -110,8 +110,10 @@ def _change(
     deleted: tuple[str, ...],
     dry_run: bool,
 ) -> bool:
-    """Change the shared files and those in `paths`, and delete others, in one transaction. Return True if anything has
-    changed."""
+    """Apply `edit` to the shared files and `paths`, and remove `deleted`, in one transaction.
+
+    Return True if anything has changed.
+    """
     for _ in range(_TRIES):
         answer = client.files([KNOWN_HOSTS, AUTHORIZED_KEYS, *paths])
         before = {file["path"]: file["data"] for file in answer["files"]}
@@ -131,7 +133,7 @@ def _change(
 
 
 def _replace(lines: list[str], new: list[str], is_old: Callable[[str], bool]) -> list[str]:
-    """Return the lines with new ones at the end instead of the old ones. If they are the same, their order stays."""
+    """Remove the lines that match `is_old`, and append `new`. If they equal `new`, return `lines` unchanged."""
     old = [line for line in lines if is_old(line)]
     return lines if old == new else [line for line in lines if not is_old(line)] + new
 

@@ -73,11 +73,11 @@ def up(
     arbiter: bool = False,
     services: Collection[str] = (),
 ) -> Lab:
-    """Create the lab, or reuse an existing one of this shape. Start its stopped nodes and resume its paused ones.
+    """Create the lab, or reuse an existing one with the same settings. Start stopped nodes and resume paused ones.
 
     deadline: seconds on the monotonic clock.
     Returns once every daemon answers, without waiting for a cluster to form. Raises UsageError, ConfigRefused (an
-    invalid --set; the lab is removed), Conflict (the lab has a different shape, or the directory or addresses are in
+    invalid --set; the lab is removed), Conflict (the lab has other settings, or the directory or addresses are in
     use), Failed or Timeout. After any other exception, such as KeyboardInterrupt, a new lab is removed.
     """
     if votes is not None and len(votes) != nodes:
@@ -187,7 +187,7 @@ def _start(lab: Lab, nodes: list[int]) -> None:
 
 
 def _spawn(lab: Lab, ident: int) -> None:
-    """Start the keeper, which starts the daemon and remains its parent."""
+    """Start the supervisor process (keeper.py), which starts the node's daemon and remains its parent."""
     from clusterd.lab import keeper
 
     directory = lab.node_dir(ident)

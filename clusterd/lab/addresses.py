@@ -18,7 +18,7 @@ FIRST_BASE, LAST_BASE = 77, 254
 
 @contextlib.contextmanager
 def reserve_base(wanted: int | None, nodes: int, links: int, taken: set[int]) -> Iterator[int]:
-    """Yield the requested base, or the first free one, and reserve it for the duration of the `with` block.
+    """Reserve an address range 127.BASE.x.x for the `with` block. Yield the requested base, or the first free one.
 
     taken: bases of all existing labs, including stopped ones.
 

@@ -1,4 +1,4 @@
-"""Manages a lab's cuts: stores them in a file and sends them to the running daemons.
+"""Manages a lab's cuts (simulated link failures): stores them in a file and sends them to the running daemons.
 
 A cut blocks one direction on one link. Both ends receive all cuts, and each drops the blocked datagrams, so a cut takes
 effect as soon as one end has it. When a daemon starts, it reads the file named by `CLUSTERD_LAB_CUTS`.

@@ -8,8 +8,8 @@ the pid. When the daemon exits, it writes DIR/exit.json {"pid", "exit"}, where "
 signal number, as in shells. DIR/clusterd.log receives all output.
 
 With --web, the keeper also starts the node's web service, but only once a browser connects to SOCKET, the number of an
-inherited listening socket. So a lab whose pages nobody opens needs no more time and memory. The web service ends with
-the daemon. DIR/clusterd-web.log receives its output.
+inherited listening socket. The web service therefore costs nothing until somebody opens a page. It is stopped when the
+daemon exits. DIR/clusterd-web.log receives its output.
 
 With --services, the keeper runs a shell script in a process group of its own. When the daemon exits, it kills that
 whole group, as if the node had lost power. DIR/services.log receives the output.
@@ -69,7 +69,7 @@ class WebService:
         os.set_inheritable(listening, False)  # the daemon must not hold the port
 
     def start_on_demand(self, daemon: int, wake: int) -> None:
-        """Start the service at the first connection. Return without it if the daemon exits before.
+        """Start the web service when the first connection arrives. If the daemon exits first, return instead.
 
         wake: a descriptor that becomes readable when a child process ends.
         """

@@ -66,7 +66,7 @@ class Lab:
 
     @property
     def processes(self) -> list[int]:
-        """The ids of everything that runs: the arbiter, if there is one, and the nodes."""
+        """The ids of all daemons in the lab: the arbiter, if there is one, and the nodes."""
         return [*([ARBITER] if self.arbiter else []), *self.ids]
 
     def node(self, text: str) -> int:

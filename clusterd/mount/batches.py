@@ -1,9 +1,9 @@
-"""Combines the small writes of concurrent programs into one transaction, which needs one sync of the disks.
+"""Combines small writes of concurrent programs into one transaction, which needs only one disk sync.
 
-While one batch is on its way, further small writes wait for its answer and then form the next one. A single program
-never waits. Changes leave in the order of their arrival. If the store refuses a batch, nothing has been changed, and
-its writes are sent again one by one, so that each gets its own answer. A later change of one of its files waits
-for the batch, because it would overtake such a write.
+While a batch is in flight, further small writes wait for its answer and then form the next batch. A program that writes
+alone never waits. Changes are sent in the order in which they arrive. If the store refuses a batch, nothing has
+changed, and the writes are resent one by one so that each gets its own answer. A later change to a file in a batch
+waits for that batch, because it could otherwise overtake a resent write.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _NO_CLUSTER = (errno.EROFS, errno.ETIMEDOUT)
 
 
 class Batches:
-    """Passes changes on to the daemon.
+    """Sends changes to the daemon, combining small writes into batches.
 
-    send:      passes one request on.
-    new_token: returns an unused token.
+    send:      sends one request to the daemon.
+    new_token: returns an unused token, which matches a request with its result.
     """
 
     def __init__(self, send: Callable[[KernelChange], None], new_token: Callable[[], int]) -> None:
@@ -56,7 +56,7 @@ class Batches:
                 self._send_held()
 
     def on_result(self, token: int, result: Result) -> list[tuple[int, Result]]:
-        """Send the next batch. Return the tokens and results of the changes that have ended."""
+        """Handle the daemon's answer and send the next batch. Return (token, result) for each finished change."""
         writes = self._sent.pop(token, None)
         if writes is None:
             return [(token, result)]

@@ -183,7 +183,7 @@ def _flush(core: Core, request: Request, body: requests.Flush) -> None:
 
 
 def _fsync(core: Core, request: Request, body: requests.Fsync) -> None:
-    """Make a file durable, or the drafts in a directory. Other changes of a directory are durable already."""
+    """Make a file durable. For a directory, save its unsaved temporary files; other changes are already durable."""
     done = partial(core.reply_done, request)
     if body.directory and (node := core.nodes.get(request.node)) is not None:
         _sync_directory(core, node.path, done)

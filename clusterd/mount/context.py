@@ -108,7 +108,7 @@ class Core:
         return self._last
 
     def change(self, part: Part, then: Changed) -> None:
-        """Make a change. Call `then` once it is visible here and, unless it changes a draft, durable; or has failed."""
+        """Make a change. Call `then` once it has failed, or is visible here and (except for a draft) durable."""
         if self.writable:
             self.drafts.change(part, then)
         else:
@@ -211,15 +211,18 @@ class Core:
         return None
 
     def _start_retry(self, request: Request, directory: Inode | None) -> bool:
-        """Return True if the caller may receive ESTALE. In a rename, either of the two directories may be stale."""
+        """Return True if the caller may be sent ESTALE to repeat its lookup.
+
+        For a rename, no path is recorded, because either of the two directories may be stale.
+        """
         known = directory is not None and not isinstance(request.body, Rename)
         return self.retries.start(request.pid, directory.path if directory is not None and known else "")
 
     def is_current(self, directory: Inode, request: Request) -> bool:
         """Return True if the directory may be changed or listed by its path.
 
-        The kernel caches names for a second, so a request for a retired directory may be meant for its successor at the
-        same path. The successor is used if the kernel cannot be made to look up the name again.
+        The kernel caches names for a second, so a request for a retired (removed or replaced) directory may be meant
+        for its successor. The successor is used if the kernel cannot be made to look up the name again.
         """
         if not directory.retired:
             return True

@@ -1,9 +1,9 @@
 """Connects the mount to the daemon: receives the tree, and retries changes until their outcome is known.
 
 A change with an unknown outcome (the daemon exited, or the membership changed) is retried with the same id, so that it
-takes effect at most once (docs/reference/guarantees.md, S3). Only the outcome that the store has for this id ends the
-doubt, not the refusal of a retry. After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call hangs
-indefinitely.
+takes effect at most once (docs/reference/guarantees.md, S3). Only the outcome that the store has recorded for this id
+is conclusive; a refused retry proves nothing. After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call
+hangs indefinitely.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ class _Pending:
     deadline:    seconds on the monotonic clock.
     ident:       the operation id, or "" if the next attempt needs a new one.
     retries:     number of attempts that have failed.
-    may_be_done: True if one of them may have taken effect.
+    may_be_done: True if one of these attempts may have taken effect.
     refused_at:  time of the first refusal, or 0.
-    refusal:     the error number at the deadline, if no attempt can have taken effect.
+    refusal:     the error number to report at the deadline if no attempt can have taken effect.
     """
 
     change: KernelChange
@@ -55,14 +55,14 @@ class _Pending:
     refusal: int = errno.EROFS
 
     def timed_out(self) -> Failure:
-        """Return the failure of a change that is not attempted again, and has no stored outcome."""
+        """Return the failure to report when giving up on a change for which the store has recorded no outcome."""
         return Failure(errno.ETIMEDOUT if self.may_be_done else self.refusal)
 
 
 class DaemonClient:
     """Connects the file system to the daemon.
 
-    The tree has a connection of its own, because the daemon takes no requests from a connection that is congested.
+    Tree updates use a separate connection, because the daemon reads no requests from a congested connection.
 
     pump: called when the file system may have new output.
     """
@@ -136,14 +136,14 @@ class DaemonClient:
             self._pump()
 
     def _stop_waiting(self, upto: int) -> None:
-        """Answer changes up to this token now: their revisions belong to an earlier history and may never appear."""
+        """Answer the changes up to token `upto` now. The tree was replaced, so their revisions may never appear."""
         self._system.stop_waiting(upto)
         self._pump()
 
     # --- changes -------------------------------------------------------------------------------------------------
 
     def prepare(self) -> None:
-        """Request the log index for the next operation id now if necessary, because a change is about to follow."""
+        """Prefetch the log index for the next operation id if the known index is old, because a change is coming."""
         calls = self._calls
         if calls is not None and not calls.ended.done() and calls.hello.log_index_is_old(monotonic()):
             self._request_log_index(calls)
@@ -198,7 +198,7 @@ class DaemonClient:
             asyncio.get_running_loop().call_later(verdict, self._attempt, pending)
 
     def _judge(self, pending: _Pending, error: ClientError) -> float | Failure:
-        """Return the seconds until the next attempt, or the failure if there is none."""
+        """Return the seconds until the next attempt, or a Failure if the change must not be retried."""
         pause = _retry_delay(pending.retries)
         if error.final:
             pending.may_be_done = False

@@ -1,6 +1,6 @@
 """Connects to the daemon's local socket and passes each message straight to a callback.
 
-A program waits for every change of the mount. The tasks, futures and timers of `AsyncClient` would add several
+The calling program blocks during each change. The tasks, futures and timers of `AsyncClient` would add several
 iterations of the event loop to that time.
 """
 

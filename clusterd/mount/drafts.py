@@ -107,7 +107,7 @@ class Drafts:
         return True
 
     def _has_room(self, size: int) -> bool:
-        """Return True if the store has room for a file of this size, besides all drafts at their largest.
+        """Return True if the store has room for a file of this size, even if all drafts grow to MAX_BYTES.
 
         Near a limit, the store decides, so that `open` and `close` report ENOSPC.
         """
@@ -141,7 +141,7 @@ class Drafts:
             self._save(draft, lambda problem: then(Failure(problem)) if problem else again())
 
     def _resume(self, draft: _Draft | None, part: Part, then: Changed) -> None:
-        """Continue a change that has waited, unless its path no longer leads to its draft.
+        """Resume a postponed change. Fail it if its draft has been lost, renamed or removed in the meantime.
 
         After ENOENT, an open file determines its path again (handles.py).
         """
@@ -156,14 +156,14 @@ class Drafts:
         then(result)
 
     def _is_current(self, part: Part, draft: _Draft | None) -> bool:
-        """Return False if the change requires another revision of a draft, or a draft that has ended."""
+        """Return False if the change requires a draft revision that is outdated, or whose draft no longer exists."""
         revision = part.get("revision")
         if revision is None:
             return True
         return bool(revision < _FIRST_NUMBER if draft is None else revision == self._file(draft).revision)
 
     def _find_obstacle(self, path: str, to: str | None) -> _Draft | None:
-        """Return a draft that a change would replace, or that is in a directory that it changes."""
+        """Return a draft that must be saved before a change: one at the rename target, or one below either path."""
         for at, draft in self._drafts.items():
             if at.startswith(f"{path}/") or (to is not None and (at == to or at.startswith(f"{to}/"))):
                 return draft
@@ -195,7 +195,7 @@ class Drafts:
     def _rename(self, draft: _Draft, part: Part, then: Changed, taken: bool) -> None:
         """Create the file in the store and rename it, in one transaction.
 
-        taken: True if another node has a file of the same name. The transaction then uses another one.
+        taken: True if another node has created a file with the draft's name. The transaction then uses another name.
         """
         file = self._file(draft)
         above, slash, _ = file.path.rpartition("/")
@@ -283,7 +283,7 @@ class Drafts:
             self._continue(draft, then)
 
     def _lose(self, draft: _Draft, problem: int, then: Callable[[], None]) -> None:
-        """Drop a draft that the store will never accept, because its directory is gone, or that it may already have."""
+        """Drop a draft after a save that failed for good (its directory is gone) or whose outcome is unknown."""
         reported = errno.ETIMEDOUT if problem == errno.ETIMEDOUT else errno.EIO
         self._host.handles.fail(self._file(draft).inode, reported)
         self.lost.add(draft.path, reported)
@@ -298,7 +298,7 @@ class Drafts:
         self._mirror.remove_draft(draft.path)
 
     def _continue(self, draft: _Draft, then: Callable[[], None]) -> None:
-        """Answer the call for which the store was working on a draft, then continue the calls that have waited."""
+        """Call `then` now that the store has answered, then resume the calls that were waiting for the draft."""
         waiting, draft.waiting = draft.waiting or [], None
         for call in (then, *waiting):
             call()
@@ -313,7 +313,7 @@ class Drafts:
         self._start_timer()
 
     def _is_worth_trying(self, draft: _Draft) -> bool:
-        """Return False if a refused draft would be refused again for lack of space. Each refusal is a log record."""
+        """Return False if the store would refuse the draft again for lack of space. Each refusal grows the log."""
         mirror = self._mirror
         assert mirror.mark is not None
         limits, size = mirror.mark["limits"], self._file(draft).size

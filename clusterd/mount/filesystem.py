@@ -137,7 +137,7 @@ class FileSystem:
         self._answer_shown()
 
     def _show(self, path: str, then: Callable[[], None]) -> None:
-        """Pass a changed draft on to the kernel. Call `then` once programs see the change."""
+        """Notify the kernel of a changed draft (drafts.py). Call `then` once programs can see the change."""
         self._on_entry_changed(path)
         self._waiting.append((self._core.new_number(), 0, then))
         self._answer_shown()
@@ -191,7 +191,7 @@ class FileSystem:
                 self._waiting.append((token, revision, then))
 
     def on_disconnected(self) -> None:
-        """Make the tree read-only, and discard events after the last mark.
+        """Make the tree read-only, and discard the events of any incomplete update (those after the last mark).
 
         Must be called whenever the connection is lost. Changes that the daemon has acknowledged are answered after
         reconnection, once the mirror shows them.
@@ -201,7 +201,7 @@ class FileSystem:
         self._update_ownership()
 
     def on_long_absence(self) -> None:
-        """Answer acknowledged changes now, even though the mirror does not show them yet."""
+        """Stop waiting for an unreachable daemon: answer acknowledged changes before the mirror shows them."""
         self._daemon_absent = True
         self.stop_waiting()
 

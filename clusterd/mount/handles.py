@@ -413,22 +413,22 @@ class Handles:
                 handle.failed = handle.failed or (errno.ETIMEDOUT if handle.committing else errno.EIO)
 
     def renumber(self, before: int, inode: int) -> None:
-        """Continue the open files of a draft with the file that the store has created from it."""
+        """Point the open handles of a saved draft at its new inode number in the store. before: the draft's number."""
         for handle in self._open.values():
             if handle.inode == before:
                 handle.inode = inode
 
     def detach(self, inode: int) -> None:
-        """Fail the unsaved and further writes to a draft that the store has, but the mirror does not show."""
+        """Fail uncommitted and future writes to a draft that was saved but does not appear in the mirror yet."""
         for handle in self._open.values():
             if handle.buffer is not None and handle.inode == inode:
                 handle.detached = True
                 handle.failed = handle.failed or (errno.EIO if handle.buffer.changed else 0)
 
     def fail(self, inode: int, problem: int) -> None:
-        """Fail further writes to a lost draft, and fsync even for programs that only read it.
+        """Mark all handles of a lost draft as failed, so that writes fail, and so does fsync even for readers.
 
-        problem: the error number for programs whose writes are all in the draft. Later writes are certainly lost.
+        problem: the error number for handles without uncommitted writes. Others get EIO, because their writes are lost.
         """
         for handle in self._open.values():
             if handle.inode == inode:

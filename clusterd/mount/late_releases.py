@@ -1,7 +1,7 @@
 """Releases the locks in `priv/lock` that no program on this node wants any more, as soon as the tree is writable.
 
 Otherwise, a lock whose rmdir has failed, or whose mkdir has timed out, would block all nodes until it expires. Each
-release requires a revision of the lock, so it never removes the lock of a later holder.
+release is conditional on the lock's revision, so it never removes the lock of a later holder.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class LateReleases:
                 self._change(part, partial(self.on_result, lock))
 
     def on_result(self, lock: Lock, result: Result) -> None:
-        """Repeat a release if the cluster was unavailable, or had a renewal that the mirror did not show yet."""
+        """Retry a release that failed because the cluster was unavailable or this node had just renewed the lock."""
         if not isinstance(result, Failure):
             return
         now = self.find_own(lock.path)

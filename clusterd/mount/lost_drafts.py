@@ -1,7 +1,7 @@
-"""Tracks the names of lost drafts (drafts.py), so that no later call reports success for one.
+"""Tracks the paths of temporary files that could not be saved (drafts.py), so that later calls report the loss.
 
-The store may have a file with such a name: an incomplete version of the draft, or the file of another node. A rename
-must not put it in the place of a good file.
+The store may have a file at such a path: an incomplete version of the draft, or another node's file. A rename must not
+replace a good file with that one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ MAX_LOST = 4096
 
 
 class LostDrafts:
-    """A set of paths. A path stays until a program on this node removes its file or creates another."""
+    """The paths of lost drafts. A path stays in the set until a program on this node removes or recreates the file."""
 
     def __init__(self) -> None:
         self._paths: dict[str, int] = {}  # path -> the error number for fsync of its directory, or 0 once reported
@@ -32,7 +32,7 @@ class LostDrafts:
         self._paths.pop(path, None)
 
     def on_changed(self, part: Part) -> None:
-        """Follow a change that the store has made for this node."""
+        """Update the set of paths after the store has applied a change from this node."""
         path, op = part["path"], part["op"]
         if op == "mv":
             self.discard(part["to"])

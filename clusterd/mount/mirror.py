@@ -1,7 +1,7 @@
 """Maintains the mount's copy of the tree, which answers all reads, even while the daemon is unreachable.
 
-The copy receives the events of server/handlers/tree_stream.py. It changes only when a mark arrives, so changes made
-together appear together. Invariants between calls:
+The copy receives the events of server/handlers/tree_stream.py. It changes only when a mark (the event that ends an
+update) arrives, so changes made together appear together. Invariants between calls:
     files and children match the store's tree at `revision`
     a file's content remains the same object until the file changes
 """

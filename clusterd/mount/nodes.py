@@ -177,7 +177,7 @@ class Nodes:
             self.move(node, to)
 
     def renumber(self, path: str, before: int, inode: int) -> None:
-        """Give the nodes of a draft the identity of the file that the store has created from it."""
+        """Replace a saved draft's temporary inode number, `before`, with its inode number in the store."""
         for node in (self._by_path.get(path), *self._retired):
             if node is not None and node.file.inode == before:
                 node.file = replace(node.file, inode=inode)

@@ -36,7 +36,7 @@ class Ownership:
         self._fixed_group = group is not None
 
     def update(self, mark: Mapping[str, Any] | None, writable: bool) -> bool:
-        """Apply the daemon's latest mark. Return True if attributes that the kernel has cached may now be wrong."""
+        """Update the node name, group and writability. Return True if the kernel's cached attributes may be wrong."""
         before = self.node_name, self.group, self.writable
         self.writable = writable
         if mark is not None:
@@ -46,7 +46,7 @@ class Ownership:
         return (self.node_name, self.group, self.writable) != before
 
     def link_target(self, link: str) -> bytes:
-        """Return where a link leads. Root follows it, so the daemon's answer must not lead out of the tree."""
+        """Return a symbolic link's target. Sanitize the node name, because root must not be led out of the tree."""
         return LINKS[link].format(self.node_name.replace("/", "_").replace("..", "__")).encode()
 
     def file_attributes(self, node: Inode, file: File, size: int, mtime: int) -> Attributes:

@@ -1,4 +1,4 @@
-"""Removes a key from root's copies of the SSH keys when it has left the tree (clusterd/host/ssh_copies.py)."""
+"""Removes SSH keys from root's local copies once they have been deleted from the tree (clusterd/host/ssh_copies.py)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SETTLE = 2.0
 
 
 async def follow(socket: str, log: Log) -> None:
-    """Withdraw keys whenever they have left the tree, until the task is cancelled. socket: the daemon's."""
+    """Remove SSH keys from root's copies when the tree loses them, until cancelled. socket: the daemon's socket."""
     problem = ""
     while True:
         try:

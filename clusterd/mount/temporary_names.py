@@ -1,9 +1,9 @@
 """Recognizes the files that programs create only to rename them over another file.
 
-Such a file may stay on this node for a moment (drafts.py), so the cluster does not decide its O_EXCL. That is harmless
-only if the program has chosen the name to be unique. The usual names of locks, such as `NAME.lock`, `NAME.new` or
-`NAME.tmp`, are never temporary, but a fixed name such as `.job.onHold` can look random (docs/reference/mounted-tree.md,
-"Temporary files"). A temporary file that is not recognized is only slower.
+Such a file may exist only on this node for a moment (drafts.py), so its O_EXCL is not checked across the cluster. That
+is harmless only if the program has chosen a unique name. The usual names of lock files, such as `NAME.lock`, `NAME.new`
+or `NAME.tmp`, never count as temporary. However, a fixed name such as `.job.onHold` can be mistaken for a random one
+(docs/reference/mounted-tree.md, "Temporary files"). A temporary file that is not recognized is merely slower to write.
 """
 
 from __future__ import annotations

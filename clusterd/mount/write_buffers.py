@@ -27,7 +27,7 @@ class WriteBuffer:
     __slots__ = ("_appended", "_ranges", "_replaces_all", "_truncated_to", "append", "content", "mtime")
 
     def __init__(self, content: bytes, *, new: bool, append: bool) -> None:
-        """new: True if the mirror does not have the file yet. The first commit then writes its whole content."""
+        """Start from `content`. new: True if the mirror lacks the file, so the first commit writes all of it."""
         self.content: bytes | bytearray = content  # copied on the first write
         self.append = append
         self.mtime: int | None = None

@@ -180,7 +180,7 @@ def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkP
 
 
 def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
-    """Report paths that pass single packets, but not those that are sent together, as data is."""
+    """Report paths that deliver single packets, but lose packets that are sent in one batch, as cluster data is."""
     there = [row for row in rows if row.get("trains_there") is False]
     back = [row for row in rows if row.get("trains_back") is False]
     both = [row for row in there if row in back]

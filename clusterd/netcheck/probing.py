@@ -36,7 +36,7 @@ _CHECK_INTERVAL = 0.1  # seconds between checks for the end of a measurement
 class Probing:
     """Measures paths, and answers the measurements of other hosts.
 
-    send: sends datagrams on a link's socket; if there are several, as a train (see UdpSockets.send_probes).
+    send: sends datagrams on a link's socket; several datagrams go out as one batch (see UdpSockets.send_probes).
     busy: called with True when measurement datagrams are expected, and with False once they are not.
     """
 

@@ -108,8 +108,8 @@ def _sockets(addresses: dict[LinkId, Address], expected: Iterable[tuple[LinkId, 
     """Yield a Probing with a socket for each address. Raises Failed if a socket cannot be bound.
 
     addresses: number of the socket -> local address.
-    expected:  number of the socket and remote address of the requests to come. Each address gets a datagram first, so
-               that this host's firewall takes the requests for replies.
+    expected:  number of the socket and remote address of the requests to come. Each address is sent a datagram
+               first, so that this host's stateful firewall treats the requests as replies.
     """
     for address in addresses.values():
         try:

@@ -1,4 +1,4 @@
-"""Shares what each member knows about the arbiter, so that all members predict the same (tolerance.py).
+"""Shares each member's view of the arbiter, so that all members make the same failure predictions (tolerance.py).
 
 Each member publishes its view as the status value KEY. docs/internals/wire-protocol.md specifies the encoding.
 """

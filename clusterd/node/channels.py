@@ -25,7 +25,7 @@ class Outbox:
         """Messages that the ring had no room for, with their `safe` flags and tails."""
 
     def send(self, channel: int, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
-        """Queue a message, and submit it if the ring has room. safe, tail: see `Multicast`."""
+        """Queue a message, and submit it if the ring has room. See `Multicast` for `safe` and `tail`."""
         if channel == GROUPS and len(tail) > CHUNK_MAX:  # no other service accepts a delivery with a tail
             self.waiting.append((bytes((channel,)) + payload, safe, tail))
         else:

@@ -29,10 +29,11 @@ NAME = "Qdevice"
 
 
 class NodeDevice(Service):
-    """The quorum device of one node, as a service without messages on the ring.
+    """The quorum device of one node. It is a service, but sends no messages on the ring.
 
-    client:        the connection to the arbiter; None if no arbiter is configured, or this node stays away from it.
-    removed_since: the time since which this node stays away because it was removed; None unless it does.
+    client:        the connection to the arbiter; None if no arbiter is configured, or if this node has disconnected on
+                   purpose (see `set_away` and `on_removal`).
+    removed_since: the time at which this node disconnected because it was removed from the cluster; otherwise None.
     """
 
     def __init__(self, context: NodeContext, now: float) -> None:
@@ -50,7 +51,7 @@ class NodeDevice(Service):
     # -- input from the node ---------------------------------------------------------------------------------
 
     def on_config(self, config: ClusterConfig, now: float) -> None:
-        """Apply a new configuration. It lists this node."""
+        """Apply a new configuration, which must list this node."""
         self.removed_since = None
         self._update_client(config, now)
 
@@ -76,7 +77,7 @@ class NodeDevice(Service):
             self.client.set_membership(change.ring_id, change.members, None, now)
 
     def on_store_status(self, now: float) -> None:
-        """Report the members' stores, if they have changed."""
+        """Report the state of the members' stores to the arbiter if it has changed."""
         if self.client is not None and self._change is not None:
             stores = self._replica.device_stores()
             self.client.set_membership(self._change.ring_id, self._change.members, stores, now)
@@ -89,14 +90,18 @@ class NodeDevice(Service):
             self.client.set_quorum(verdict.quorate, verdict.members, list(configured), now)
 
     def set_away(self, away: bool, now: float) -> None:
-        """Set whether this node gives way (give_way.py). It then has no connection, so no arbiter can choose it."""
+        """Set whether this node has left the ring because of its disk (give_way.py).
+
+        While away, the node is disconnected from the arbiter, so that the arbiter cannot vote for it.
+        """
         self._away = away
         self._update_connection(now)
 
     def on_removal(self, now: float) -> None:
-        """Leave the arbiter until this node is listed again, or belongs to a majority that ignores its removal.
+        """Disconnect from the arbiter, because this node has been removed from the cluster.
 
-        A corosync-qnetd gives no new vote to anybody while a client has another nodelist than the others.
+        The node stays disconnected until it is listed again, or belongs to a majority that ignores its removal. This is
+        necessary because corosync-qnetd grants no new votes while its clients have different nodelists.
         """
         self.removed_since = None if self._votequorum.quorate(now) else self.removed_since or now
         self._update_connection(now)
@@ -116,7 +121,10 @@ class NodeDevice(Service):
             self._context.node_status.update_value(arbiter_view.KEY, b"", now)
 
     def confirm_recovery(self, claim: RecoveryClaim, now: float) -> None:
-        """Ask the arbiter to record an operator's recovery. Raises Refused if there is no connection to a witness."""
+        """Ask the arbiter to record an operator's recovery.
+
+        Raises Refused if this node is not connected to an arbiter that keeps records.
+        """
         if self.client is not None:
             self.client.confirm(claim, now)
 
@@ -172,7 +180,7 @@ class NodeDevice(Service):
             self._context.log.warning(f"device: the arbiter's vote does not count: {error}")
 
     def _inform_store(self, vote: VoteChanged, now: float) -> bool:
-        """Pass the vote for this ring to the store, whichever member received it. Return True if it has changed."""
+        """Pass the arbiter's vote to the store, even if another member received it. Return True if it has changed."""
         voter = self._votequorum.device_voter
         kind = DeviceVote.NONE
         if voter:
@@ -184,7 +192,7 @@ class NodeDevice(Service):
         return True
 
     def _publish_view(self, vote: VoteChanged, now: float) -> None:
-        """Publish the state of an arbiter that votes for this ring. Readers ignore the views of earlier rings."""
+        """Publish this node's ArbiterView if the arbiter votes for this ring. Readers ignore views of older rings."""
         known = vote, self._replica.unbroken
         if known == self._published:
             return

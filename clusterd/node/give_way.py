@@ -1,12 +1,13 @@
 """Takes a node out of the ring while its disk keeps the other members from writing, and brings it back.
 
-Of two members, both must store each write. So a node that is up, but cannot write, stops the other one, although its
-death would not. It therefore *gives way*: it renounces its quorum and the arbiter's vote, and stays in a ring of its
-own. To the others that is a failure like any other, so no rule of quorum, arbiter or store has an exception for it.
-Nothing has to be written for it. docs/internals/store-protocol.md, "Giving way", has the rules.
+In a two-node cluster, both members must store each write. So a running node with a failed disk blocks the other node,
+although a crashed node would not. The node therefore *gives way*: it gives up its quorum and the arbiter's vote, and
+forms a ring of its own. The other nodes see an ordinary node failure, so no protocol needs a special case for it.
+Giving way needs no write to the disk. docs/internals/store-protocol.md, "Giving way", has the rules.
 
-Giving way costs this node its locks and protected guests. So it does so only if the others would then write, and it
-returns early if they do not, or if it no longer holds them up. It asks them with a `Notice` outside the ring.
+A node that gives way loses its locks and protected guests. So it gives way only if the other nodes could then write. It
+returns early if they still cannot write, or if its disk no longer blocks them. To find out, it exchanges `Notice`
+messages with them outside the ring.
 """
 
 from __future__ import annotations
@@ -41,7 +42,10 @@ _CHECK_INTERVAL, _NOTICE_INTERVAL, _NOTICE_VALID = 0.25, 1.0, 3.0
 
 
 class Notice(IntEnum):
-    """A message between a node with a failed disk and a node outside its ring. The last three answer the first two."""
+    """A message between a node with a failed disk and a node outside its ring.
+
+    The former sends DISK_FAILED or DISK_WORKS. The latter replies with STAY_AWAY, WELCOME or NOT_WRITING.
+    """
 
     DISK_FAILED = 1
     DISK_WORKS = 2
@@ -55,11 +59,11 @@ class Notice(IntEnum):
 
 @dataclass(slots=True)
 class _Absence:
-    """The time outside the ring.
+    """The state of this node's current absence from the ring.
 
-    hold:      seconds for which the disk must work.
-    return_at: the time from which the node returns if the others do not write.
-    helped:    the others have written meanwhile.
+    hold:      seconds for which the disk must work before the node returns.
+    return_at: the time from which the node returns if the other nodes cannot write.
+    helped:    True if the other nodes have been able to write during this absence.
     """
 
     since: float
@@ -90,16 +94,16 @@ class GiveWay:
 
     @property
     def away_since(self) -> float | None:
-        """The time at which this node left the ring; None unless it gives way."""
+        """The time at which this node left the ring because of its disk; None if it has not left."""
         return None if self._absence is None else self._absence.since
 
     @property
     def returns_at(self) -> float | None:
-        """The time at which this node returns if its disk keeps working; None unless it waits for that time."""
+        """The time at which this node will rejoin if its disk keeps working; None unless it is waiting to rejoin."""
         return None if self._absence is None or self._failed else self._changed_at + self._absence.hold
 
     def notice_of(self, node: NodeId, now: float) -> Notice | None:
-        """Return DISK_FAILED or DISK_WORKS if this or another node stays outside the ring because of its disk."""
+        """Return DISK_FAILED or DISK_WORKS if `node` stays outside the ring because of its disk; otherwise None."""
         if node == self._context.me:
             return None if self._absence is None else self._own_notice
         notice, until = self._outside.get(node, (None, -inf))
@@ -116,7 +120,10 @@ class GiveWay:
         self._failed, self._changed_at, self._check_at = failed, now, now
 
     def on_ring_numbers_used_up(self, now: float) -> None:
-        """Probe the disk at once. If it has failed, this node cannot join the next ring, and must report why."""
+        """Probe the disk at once, because joining the next ring requires saving new ring numbers.
+
+        If the disk has failed, this node cannot join, and must report the reason.
+        """
         self._probe_at = now
 
     def on_peer_message(self, message: PeerMessage, now: float) -> None:
@@ -186,7 +193,10 @@ class GiveWay:
         self._set_away(False, now)
 
     def _set_away(self, away: bool, now: float) -> None:
-        """Leave or rejoin the ring. Give up quorum first, because some options would keep it while the others write."""
+        """Leave or rejoin the ring.
+
+        Quorum is given up first, because some quorum options would keep this node quorate while the other nodes write.
+        """
         self._context.votequorum.set_abstaining(away, now)
         self._device.set_away(away, now)
         self._endpoint.srp.set_withdrawn(away, now)
@@ -203,7 +213,10 @@ class GiveWay:
         return Notice.DISK_FAILED if self._failed else Notice.DISK_WORKS
 
     def _notify_outsiders(self, now: float) -> None:
-        """Notify the nodes outside the ring, even if this node cannot join them without a stored ring number."""
+        """Send the state of this node's disk to all reachable nodes outside its ring.
+
+        This includes nodes that this node cannot join because it cannot save a new ring number.
+        """
         srp, self._notice_at = self._endpoint.srp, now + _NOTICE_INTERVAL
         members = srp.members if srp.phase == "operational" else ()
         for node in sorted(self._endpoint.links.reachable().difference(members)):

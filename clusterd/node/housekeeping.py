@@ -35,7 +35,7 @@ class OwnOperations:
     """Submits this node's own operations and passes their outcomes to callbacks."""
 
     def __init__(self, me: NodeId, replica: Replica, date: Callable[[], int], entropy: Entropy) -> None:
-        """date: returns the Unix time in seconds."""
+        """Create the submitter. `date` returns the Unix time in seconds."""
         self._me = me
         self._replica = replica
         self._date = date
@@ -78,7 +78,7 @@ class Housekeeping:
         entropy: Entropy,
         log: Log,
     ) -> None:
-        """events: receives the LeaseUpdate events."""
+        """Create the managers of leases and locks. LeaseUpdate events are appended to `events`."""
         self._operations = OwnOperations(me, replica, date, entropy)
         self.leases = LeaseRequests(me, replica, self._operations.submit, events, entropy)
         self._locks = LockRemover(me, replica, self._operations.submit, log)

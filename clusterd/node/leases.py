@@ -79,7 +79,7 @@ class LeaseRequests:
         events: deque[NodeEvent],
         entropy: Entropy,
     ) -> None:
-        """submit: submits an operation to the store (see `OwnOperations.submit`)."""
+        """Start without requests. `submit` proposes an operation to the store (see `OwnOperations.submit`)."""
         self.members: tuple[NodeId, ...] = ()
         """The members of the current ring."""
         self._me = me
@@ -256,7 +256,7 @@ class LeaseRequests:
             self._queued[request.name] = None
 
     def _release(self, name: str, queue: list[QueueEntry], unseen: list[bytes], now: float) -> None:
-        """Release the places held by ended sessions and absent nodes."""
+        """Remove ended sessions, and those of absent nodes, from the queue of the lease `name`."""
         here = {request.session for request in self._by_name.get(name, ())}
         gone = unseen + [queued.session for queued in queue if queued.node == self._me and queued.session not in here]
         away = [queued.session for queued in queue if queued.node != self._me and queued.node not in self.members]

@@ -15,10 +15,13 @@ takes less than 0.1 s in total."""
 
 
 class RingLeave:
-    """A clean departure in progress."""
+    """Tracks this node's clean departure from the ring."""
 
     def __init__(self, replica: Replica, farewell: bool, now: float) -> None:
-        """farewell: True if the members must receive this node's last message, so that they stop counting its votes."""
+        """Start the departure.
+
+        farewell: True if the members must receive this node's last message, so that they stop counting its votes.
+        """
         self._replica = replica
         self._farewell = farewell
         self._outcomes_until: float | None = now + OUTCOMES_WAIT

@@ -53,7 +53,7 @@ class LockRemover:
             self._expiry.observe(path, self._replica.state.get(path), now)
 
     def update_turn(self) -> None:
-        """Update this node's position among the members that may remove locks."""
+        """Recompute how long this node waits before it removes an expired lock. Members with lower ids go first."""
         replica = self._replica
         first = [node for node in replica.primary_members if node < self._me]
         self._late = locks.MEMBER_DELAY * len(first) if replica.write_refusal() is None else None

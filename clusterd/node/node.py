@@ -132,7 +132,7 @@ class Node:
         self._route(now, store_input=True)
 
     def on_device_input(self, handle: Callable[..., None], *arguments: Any) -> None:
-        """Call a method of `device.client`, and handle the effects. The last argument is the time."""
+        """Call `handle`, a method of `device.client`, and process its effects. The last argument must be the time."""
         now: float = arguments[-1]
         self.router.check_lease(now)
         handle(*arguments)
@@ -187,7 +187,7 @@ class Node:
             raise NoQuorum("this node has no quorum: the cluster cannot be changed from here")
 
     def on_names_resolved(self, now: float) -> None:
-        """Use the new addresses of host names, and check a proposed configuration that has waited for them."""
+        """Apply the newly resolved addresses, and recheck any proposed configuration that was waiting for them."""
         self.trial_coordinator.update_addresses(now)
         self.agreement.judge_again()
         self._route_all(now)
@@ -237,9 +237,11 @@ class Node:
         self._route_all(now)
 
     def request_stop(self, node: NodeId, reason: str, now: float) -> None:
-        """Have a member stop, or this node. A StopRequested event follows on all members. Raises QueueFull.
+        """Ask a member, which may be this node, to stop. A StopRequested event follows on all members.
 
-        reason: for their logs.
+        reason: the text for the members' logs.
+
+        Raises QueueFull.
         """
         self.router.check_lease(now)
         if (
@@ -269,7 +271,7 @@ class Node:
     def send_group_messages(self, awaited: bool, now: float) -> None:
         """Submit the messages that were passed to `groups`.
 
-        awaited: True if it is a single message, for which its sender may be waiting (see `events_first`).
+        awaited: True if there is only one message, and its sender may be waiting for its delivery (see `events_first`).
         """
         self.router.check_lease(now)
         self._sender_waits = awaited and self._leave is None and not self.endpoint.srp.backlog_bytes
@@ -325,9 +327,10 @@ class Node:
 
     @property
     def events_first(self) -> bool:
-        """True if the only waiting event is a message for which its local sender waits.
+        """True if the only queued event is a group message whose local sender is waiting for its delivery.
 
-        The driver then reports it before sealing and sending it. For 200 kB, the sender waits 0.4 ms instead of 2.7.
+        The driver then reports the event before it encrypts and sends the message. For 200 kB, this cuts the sender's
+        wait from 2.7 ms to 0.4 ms.
         """
         return self._answer_ready and len(self._events) == 1
 
@@ -393,7 +396,7 @@ class Node:
             self._route_all(now)
 
     def _route_all(self, now: float) -> None:
-        """Route the effects of any input. Then report new room for groups, and leave the ring if it is time."""
+        """Route the effects of any input. Then emit GroupRoom and complete a pending departure, if either is due."""
         self.router.route_all(now)
         if self._room_wanted and self.group_room():
             self._events.append(GroupRoom())

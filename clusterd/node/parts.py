@@ -39,7 +39,7 @@ class Parts:
     def __init__(
         self, context: NodeContext, removals: RemovedNodes, prepared: PreparedChanges, trial: TrialRecord, now: float
     ) -> None:
-        """removals, prepared, trial: the state read from files at startup."""
+        """Create the parts. `removals`, `prepared` and `trial` are the state that was read from files at startup."""
         self.me = context.me
         self.endpoint = context.endpoint
         self.votequorum = context.votequorum

@@ -53,7 +53,7 @@ class Router:
     """Routes the effects of an input: call `check_lease` before the input, and a `route_` method after it."""
 
     def __init__(self, parts: Parts, on_own_message: Callable[[], None]) -> None:
-        """on_own_message: called when a group message from this node has been delivered."""
+        """Create the router. `on_own_message` is called when a group message from this node has been delivered."""
         self._parts = parts
         self._endpoint = parts.endpoint
         self._votequorum = parts.votequorum
@@ -94,7 +94,10 @@ class Router:
             self._work_pending = self._timeout_stale = True
 
     def before_store_input(self, now: float) -> None:
-        """Check the lease, and prepare for an input to the store. Unless it is steady, that may affect any part."""
+        """Check the quorum lease before an input to the store.
+
+        Unless the store is steady (see `Replica`), the input may affect any part, so `route_all` must follow.
+        """
         self.check_lease(now)
         self._work_pending |= not self._replica.steady
 
@@ -129,8 +132,9 @@ class Router:
     def route_frequent(self, now: float, store_input: bool = False) -> bool:
         """Route the events that affect only one part each. Return False if `route_all` must follow.
 
-        These are a message of a process group; a Beat while this node is quorate, which only extends the lease; and the
-        messages and claims of a steady store. `route_all` would add 40 to 50 % to the cost of a message or write.
+        This fast path handles process group messages, and the messages and claims of a steady store. It also handles a
+        Beat while this node is quorate, which only extends the lease. `route_all` would add 40 to 50 % to the cost of a
+        message or write.
 
         store_input: True if the input went to the store, not to the endpoint.
         """
@@ -285,7 +289,7 @@ class Router:
         self._parts.on_store_status(event, now)
 
     def _on_store_change(self, event: TreeChanged | TreeReplaced | Outcome, now: float) -> None:
-        """Pass on the event, unless it concerns one of the node's own operations."""
+        """Pass a store event to the other parts, and to the daemon unless it is the outcome of an internal write."""
         parts = self._parts
         own = parts.reconfig.tree_copy.on_store_event(event) or parts.housekeeping.on_store_event(event, now)
         self._work_pending |= own or concerns_housekeeping(event)
@@ -301,7 +305,7 @@ class Router:
         return sooner(self._timeout, self._replica.next_timeout())
 
     def handle_service_timeouts(self, now: float, early: bool) -> None:
-        """Handle the due timeouts of the early services (see `Service.early`), or of all others."""
+        """Handle the due timeouts of the services whose `Service.early` flag equals `early`."""
         for channel, service in self._services.items():
             due = service.next_timeout() if service.early == early else None
             if due is not None and now >= due:

@@ -1,8 +1,8 @@
-"""Predicts which nodes may lose power while writes go on, by asking the rules that would decide.
+"""Predicts which nodes may lose power without stopping writes, by evaluating the rules that apply after a failure.
 
-Three sets of rules decide after a failure: those of the votes (quorum/what_if.py), the arbiter
-(quorum/device/witness.py) and the store (cfs/replication/forecast.py). A failure is tolerated only if all of them let
-the remaining members write. What depends on an unknown fact is not promised. See docs/reference/guarantees.md, T1.
+There are three sets of rules: those of the votes (quorum/what_if.py), the arbiter (quorum/device/witness.py) and the
+store (cfs/replication/forecast.py). A failure is tolerated only if all three let the remaining members write. If the
+result depends on an unknown fact, the failure counts as not tolerated. See docs/reference/guarantees.md, T1.
 """
 
 from __future__ import annotations
@@ -62,13 +62,13 @@ class Obstacle(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """The failures after which writes would go on.
+    """The failures after which writes would continue.
 
-    nodes:    the members that may fail, each alone.
-    arbiter:  True if the arbiter may fail alone; None if there is none.
-    count:    the number of members that may fail at once, in any combination. An arbiter that votes is one of them.
-    obstacle: why no more may fail.
-    concerns: the members that cause the obstacle, if particular ones do.
+    nodes:    the members whose failure is tolerated if nothing else fails.
+    arbiter:  True if the arbiter's failure is tolerated if nothing else fails; None if there is no arbiter.
+    count:    the number of members that may fail at once, in any combination. A voting arbiter counts as a member.
+    obstacle: the reason why one more failure is not tolerated.
+    concerns: the members that cause the obstacle; empty if no particular member does.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -80,10 +80,10 @@ class Tolerance:
 
 @dataclass(frozen=True, slots=True)
 class _Arbiter:
-    """The arbiter, as the members of this ring know it.
+    """The state of the arbiter, as known to the members of this ring.
 
-    reached:  the members that have its vote from a connection of their own.
-    witness:  it keeps a record.
+    reached:  the members that have received the arbiter's vote over their own connection.
+    witness:  True if the arbiter records which nodes hold the newest writes.
     answer:   its last answer to a member; None if it keeps no record, or no member has published one.
     unbroken: see QuorumDevice (cfs/replication/witness.py).
     listed:   the number of configured nodes.
@@ -107,7 +107,10 @@ class TolerancePredictor:
         self._without_disks: tuple[object, bool] = None, False  # the facts, and the prediction
 
     def predict(self, is_quorate: bool) -> Tolerance:
-        """Return the failures that the cluster tolerates. is_quorate: the verdict, with its lease checked."""
+        """Return the failures that the cluster tolerates.
+
+        is_quorate: the quorum verdict. The caller must have checked that its lease is still valid.
+        """
         node, config = self._node, self._node.active_config.config
         store = node.replica.forecast()
         quorum = node.votequorum.status()
@@ -124,7 +127,8 @@ class TolerancePredictor:
     def would_write_without_failed_disks(self) -> bool:
         """Return True if the members with working disks would write in a ring of their own (give_way.py).
 
-        This is no promise. So an arbiter of version 0.3.0, which does not report the state of its disk, is trusted.
+        The result need not be certain. So an arbiter of version 0.3.0, which does not report the state of its disk, is
+        assumed to work.
         """
         node, store, arbiter = self._node, self._node.replica.forecast(held_up=True), self._arbiter()
         quorum = node.votequorum.status()
@@ -166,7 +170,10 @@ class TolerancePredictor:
 
 
 class _Failures:
-    """Tries failures of the present ring. yielding: the members that would give way because of their disks."""
+    """Evaluates hypothetical failures in the current ring.
+
+    yielding: the members that would leave the ring because of their failed disks (give_way.py).
+    """
 
     def __init__(
         self, quorum: QuorumForecast, store: StoreForecast, arbiter: _Arbiter | None, yielding: frozenset[NodeId]
@@ -197,11 +204,14 @@ class _Failures:
         return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle))
 
     def _spare(self, kind: list[NodeId]) -> list[NodeId]:
-        """Return the members of this kind that may fail alone. If one may, so may all that have no more votes."""
+        """Return the members of a group (see `_kinds`) whose individual failure is tolerated.
+
+        If one member's failure is tolerated, so is that of every member of the group with no more votes.
+        """
         return kind[bisect_left(kind, True, key=lambda node: self.obstacle([node]) is None) :]
 
     def _kinds(self) -> list[list[NodeId]]:
-        """Return the members in groups that differ only in their votes, those with the most votes first."""
+        """Group the members that differ only in their votes. Each group is sorted by votes, highest first."""
         arbiter, groups = self._arbiter, dict[object, list[NodeId]]()
         holders = arbiter.answer.record.holders if arbiter is not None and arbiter.answer is not None else ()
         votes, numbers = self._quorum.standing.votes, self._quorum.standing.numbers
@@ -221,7 +231,7 @@ class _Failures:
         return ()
 
     def obstacle(self, lost: Sequence[NodeId]) -> Obstacle | None:
-        """Return why writes would stop if these failed at once, or None if they would go on."""
+        """Return why writes would stop if the nodes in `lost` failed at once, or None if writes would continue."""
         left = tuple(node for node in self._members if node not in lost)
         has_arbiter = self._arbiter is not None and ARBITER not in lost
         if not left or not self._quorum.quorate_in(left, has_arbiter):
@@ -238,7 +248,10 @@ class _Failures:
         return self._store_obstacle(left, has_arbiter) or refusal
 
     def _writes(self, store: StoreForecast, left: Ring, vote: DeviceVote, via: Ring = ()) -> bool:
-        """Return True if a ring of these members would write with this vote of the arbiter. via: the ring before it."""
+        """Return True if a ring of the members in `left` could write, given the arbiter's `vote`.
+
+        via: the members of an intermediate ring that forms first, if any.
+        """
         arbiter = self._arbiter
         quorate = self._quorum.quorate_in(left, vote is DeviceVote.WITNESS, via)
         if arbiter is not None and vote in (DeviceVote.FOREIGN, DeviceVote.UNANNOUNCED):
@@ -246,7 +259,7 @@ class _Failures:
         return store.can_write(left, quorate, vote, () if arbiter is None else arbiter.unbroken)
 
     def _store_obstacle(self, left: Ring, has_arbiter: bool) -> Obstacle | None:
-        """Return why these members could not write even with the vote of a witness, or None."""
+        """Return why the members in `left` could not write even if a record-keeping arbiter voted for them, or None."""
         store, vote = self._store, DeviceVote.WITNESS if has_arbiter else DeviceVote.NONE
         if self._writes(store, left, vote):
             return None
@@ -274,7 +287,7 @@ class _Failures:
 
 
 def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: Ring) -> Obstacle | None:
-    """Return why a witness would not vote for a ring of these members, or None if it would."""
+    """Return why a record-keeping arbiter would not vote for a ring of the members in `left`, or None if it would."""
     stores = store.stores_in(left)
     if judge(None, stores).vote:  # more than half of the data needs neither the record nor the disk
         return None
@@ -289,7 +302,7 @@ def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: R
 
 
 def _combinations(kinds: Sequence[Sequence[NodeId]], count: int) -> Iterator[list[NodeId]]:
-    """Yield the worst choices of `count` nodes: some from each kind, beginning with those that have the most votes."""
+    """Yield the worst-case sets of `count` nodes. From each group in `kinds`, those with the most votes are taken."""
     if not kinds:
         yield []
         return

@@ -1,8 +1,8 @@
-"""Shares a member's expected votes and threshold, so that all members predict the same (tolerance.py).
+"""Shares a member's expected votes and quorum threshold, so that all members make the same predictions (tolerance.py).
 
-They depend on a node's history, for example on when it started, so members of one ring can differ. A member publishes
-them as the status value KEY unless they are the configured ones. docs/internals/wire-protocol.md specifies the
-encoding.
+Both numbers depend on a node's history, for example on when it started, so they can differ within one ring. A member
+publishes them as the status value KEY unless they equal the configured values. docs/internals/wire-protocol.md
+specifies the encoding.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def publish(status: NodeStatus, verdict: Verdict, options: QuorumOptions, now: f
 
 
 def read(status: NodeStatus, member: NodeId, options: QuorumOptions) -> Numbers:
-    """Return a member's numbers."""
+    """Return a member's expected votes and quorum threshold; the configured values if it has published none."""
     value = status.get_value(member, KEY)
     if value is None or len(value.data) < _NUMBERS.size:
         return _configured(options)

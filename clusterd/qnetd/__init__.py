@@ -1,1 +1,1 @@
-"""clusterd-qnetd: the arbiter, which votes in clusters from a host outside of them."""
+"""clusterd-qnetd: the arbiter, which runs on a separate host and casts an extra quorum vote for clusters."""

@@ -24,7 +24,7 @@ _received = memoryview(bytearray(_PIECE))
 
 
 class Owner(Protocol):
-    """The server, which the connections report to."""
+    """The callbacks through which a connection reports to its server."""
 
     def on_connected(self, connection: Connection) -> None: ...
     def on_data(self, connection: Connection, data: bytes) -> None: ...
@@ -73,7 +73,7 @@ class Connection(asyncio.BufferedProtocol):
             self._receive_tls()
 
     def eof_received(self) -> None:
-        """Close the connection, as the other side has done."""
+        """Let asyncio close the connection, because the node has closed its end."""
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -86,7 +86,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._transport is not None and not self._transport.is_closing()
 
     def start_tls(self, received: bytes) -> None:
-        """Treat all further bytes as TLS. received: the first of them, which arrived together with the last message."""
+        """Start TLS on this connection. `received` holds any TLS bytes that arrived together with STARTTLS."""
         self._tls = self._context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._incoming.write(received)
         self._receive_tls()
@@ -102,7 +102,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._transport.get_write_buffer_size() <= MAX_UNSENT
 
     def close(self) -> None:
-        """Close the connection after everything has been sent, or soon if the node does not read it."""
+        """Close the connection once all data has been sent, or after CLOSE_TIMEOUT seconds at the latest."""
         if self._transport is not None:
             self._transport.close()
             asyncio.get_running_loop().call_later(CLOSE_TIMEOUT, self.abort)

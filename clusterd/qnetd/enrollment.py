@@ -1,10 +1,11 @@
 """Decides which clusters may use the arbiter, and with which key.
 
-All nodes of a cluster share one key. When a node is removed, the others enroll a new key, and its first use revokes the
-previous one. A token lets a new cluster enroll its first key.
+All nodes of a cluster share one key. When a node is removed, the others enroll a new key, whose first use revokes the
+previous one. A one-time token lets a new cluster enroll its first key.
 
-`clusterctl arbiter setup` asks for a provisional key, which exists only in memory. Its nodes get votes apart from all
-other clusters. Only when that works does the command confirm the key, which uses up the token and revokes older keys.
+`clusterctl arbiter setup` first requests a provisional key, which the arbiter keeps only in memory. Nodes with that key
+are treated as a separate cluster for voting. Once voting works, the command confirms the key. That uses up the token
+and revokes older keys.
 """
 
 from __future__ import annotations
@@ -51,14 +52,14 @@ class EnrolledCluster:
 
     @classmethod
     def decode(cls, data: bytes) -> EnrolledCluster:
-        """Read a file with a valid checksum."""
+        """Decode the content of a cluster's file, whose checksum has already been verified."""
         fields: Any = json.loads(data)
         return cls(float(fields["since"]), str(fields["key"]), tuple(map(str, fields["new_keys"])))
 
 
 @dataclass(frozen=True, slots=True)
 class ProvisionalKey:
-    """The digest of a key that is not confirmed yet, and the token that has allowed it."""
+    """The digest of a key that is not confirmed yet, and the token that was used to enroll it."""
 
     key: str
     token: str = field(repr=False)
@@ -77,7 +78,10 @@ class Tokens:
         self.expiry = dict(sorted(valid.items(), key=lambda one: one[1])[-MAX_TOKENS:])
 
     def accepts(self, token: str, now: float) -> bool:
-        """Return True for a valid token, whose time has not been exceeded even if the clock was set back."""
+        """Return True if the token is known and has not expired.
+
+        An expiry more than twice MAX_TTL ahead is rejected too, because the clock must have been set back.
+        """
         return now < self.expiry.get(tokens.token_digest(token), 0.0) <= now + 2 * tokens.MAX_TTL
 
     def remove(self, token: str) -> None:
@@ -88,7 +92,7 @@ class Tokens:
 
     @classmethod
     def decode(cls, data: bytes) -> Tokens:
-        """Read a file with a valid checksum."""
+        """Decode the content of the tokens file, whose checksum has already been verified."""
         fields: Mapping[str, Any] = json.loads(data)
         return cls({str(digest): float(until) for digest, until in fields.items()})
 

@@ -27,8 +27,8 @@ class Identity:
     """The arbiter's certificates.
 
     path:        the file with all certificates and keys.
-    context:     for the connections from nodes.
-    authority:   the certificate of the authority, in PEM format.
+    context:     the TLS context for connections from nodes.
+    authority:   the CA certificate, in PEM format.
     fingerprint: SHA-256 fingerprint of the server's certificate.
     """
 
@@ -38,14 +38,14 @@ class Identity:
     fingerprint: str
 
     def sign(self, cluster: str, request: bytes) -> bytes:
-        """Return a certificate (PEM) for a cluster's request (DER). This takes a while.
+        """Sign a cluster's request (DER) and return the certificate (PEM). This blocks while a subprocess runs.
 
-        Raises UsageError for an invalid request, and Failed.
+        Raises UsageError for an invalid request, and Failed for any other failure.
         """
         return _run("sign", str(self.path), cluster, given=request)
 
     def has_issued(self, cluster: str, certificate: bytes) -> bool:
-        """Return True if this arbiter has issued a certificate (PEM) to the cluster. Slow. Raises Failed."""
+        """Return True if this arbiter issued `certificate` (PEM) to the cluster. This is slow. Raises Failed."""
         try:
             _run("check", str(self.path), cluster, given=certificate)
         except UsageError:
@@ -54,7 +54,7 @@ class Identity:
 
 
 def load_identity(files: state.StateDirectory) -> Identity:
-    """Load the certificates, restore them from their spare, or create them. Raises Failed and OSError."""
+    """Load the certificates, restore them from their spare copy, or create them. Raises Failed or OSError."""
     path = files.path / state.IDENTITY
     data, spare = spare_files.read_file(path), spare_files.read_spare(path)
     if data is None and spare is None:
@@ -75,7 +75,7 @@ def _can_load(path: Path) -> bool:
 
 
 def _load(path: Path) -> Identity:
-    """Raises Failed if the file is damaged, and OSError."""
+    """Load the identity file. Raises Failed if it is damaged, or OSError if it cannot be read."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.num_tickets = 0  # nodes stay connected, so they do not resume sessions

@@ -1,7 +1,7 @@
-"""Limits the connections and log lines of strangers: hosts without a valid certificate, such as port scanners.
+"""Limits the connections and log lines of *strangers*: hosts without a valid certificate, such as port scanners.
 
-At the limit, a new connection replaces an old one: the oldest from the address with the most. So no host can keep the
-nodes of a cluster from connecting.
+When a limit is reached, a new connection replaces the oldest one from the address with the most connections. No host
+can therefore keep the nodes of a cluster from connecting.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ _MAX_ADDRESSES = 1000
 
 
 class Strangers:
-    """Tracks the connections without a valid certificate: number -> counted address, from the oldest to the newest."""
+    """Tracks the connections without a valid certificate and their source addresses, oldest first."""
 
     def __init__(self) -> None:
         self._addresses: dict[int, str] = {}
 
     def add(self, connection: int, address: str) -> int | None:
-        """Add a connection. Return another one that must be closed, or None. It no longer counts."""
+        """Add a connection. If a limit is reached, evict an older one and return it for the caller to close."""
         new, counts = counted_address(address), Counter(self._addresses.values())
         replaced = None
         if counts[new] >= MAX_PER_ADDRESS:
@@ -49,10 +49,11 @@ class Strangers:
 
 
 class AddressLog:
-    """A Log that writes at most one line per minute for each address, given as the field `address`.
+    """A Log that writes at most one warning per minute for each value of the field `address`.
 
-    All addresses together have a limit too, because a host can use thousands of them. Other lines are not limited. With
-    a field `cluster`, which only hosts with a certificate can cause, the only limit applies to each cluster.
+    There is also an overall limit, because one host can use thousands of addresses. Warnings with a `cluster` field are
+    exempt from the overall limit, because only hosts with a certificate can cause them. They are limited per address
+    and cluster. All other lines are not limited.
     """
 
     def __init__(self, log: Log, clock: Callable[[], float]) -> None:

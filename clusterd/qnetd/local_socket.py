@@ -1,7 +1,7 @@
-"""Answers the commands of this host, such as `clusterd-qnetd invite` (clusterd/host/local_arbiter.py).
+"""Answers local commands such as `clusterd-qnetd invite` on a Unix socket (see clusterd/host/local_arbiter.py).
 
-Every local user may read the status, over a few connections at a time. All other requests are for root and the
-arbiter's own user.
+Every local user may read the status, with a few concurrent connections at most. Only root and the arbiter's own user
+may send other requests.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class LocalSocket:
         }
 
     async def start(self, path: str) -> asyncio.Server:
-        """Raises OSError and Refused."""
+        """Listen on the Unix socket at `path` and return the server. Raises OSError or Refused."""
         return await asyncio.start_unix_server(self._serve, sock=sockets.listen(path))
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

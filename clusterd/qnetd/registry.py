@@ -57,13 +57,16 @@ class Registry:
         return cluster in self._provisional and self._provisional[cluster].key == key
 
     def _drop_provisional(self, cluster: str, found: ProvisionalKey | None) -> None:
-        """Make a provisional key invalid, unless it is gone already."""
+        """Revoke the provisional key `found`, unless it has already been removed or replaced."""
         if found is not None and self._provisional.get(cluster) is found:
             del self._provisional[cluster]
             self.on_revoked(cluster)
 
     def _save_later(self, cluster: str) -> None:
-        """Save a cluster's keys. After a failure, the next use of the new key revokes the previous one again."""
+        """Save a cluster's keys in the background.
+
+        If the write fails, the first use of the new key after a restart revokes the previous key again.
+        """
 
         async def save() -> None:
             with suppress(Failed, KeyError):  # already logged, or just forgotten
@@ -87,7 +90,7 @@ class Registry:
         return token, now + ttl
 
     async def enroll(self, cluster: str, request: bytes, token: str) -> bytes:
-        """Return a certificate for the first key of a cluster. Raises ClientError; the token stays valid."""
+        """Enroll a cluster's first key and return its certificate. On ClientError, the token stays valid."""
         async with self._changing:
             self._check_token(token)
             certificate = await self._enroll(cluster, request)
@@ -99,7 +102,7 @@ class Registry:
     async def check(self, cluster: str, token: str, former: bytes) -> None:
         """Raise ClientError unless the token can enroll this cluster now.
 
-        former: a certificate that was issued under this name. With it, a restored cluster can replace its original.
+        former: an earlier certificate for this cluster name. It lets a restored cluster replace the original one.
         """
         async with self._changing:
             await self._check(cluster, token, former)
@@ -131,7 +134,7 @@ class Registry:
         return certificate
 
     async def confirm(self, cluster: str, key: str) -> None:
-        """Make a provisional key the cluster's only one. Raises ClientError; then nothing has changed."""
+        """Make a provisional key the cluster's only key. If this raises ClientError, nothing has changed."""
         async with self._changing:
             if not self.is_provisional(cluster, key):
                 text = f"the setup has taken too long, or another cluster named {cluster} has connected meanwhile"
@@ -153,14 +156,14 @@ class Registry:
             raise Denied(text, "create a new one on the arbiter's host: clusterd-qnetd invite")
 
     async def enroll_new_key(self, cluster: str, request: bytes, present: str) -> bytes:
-        """Return a certificate for a further key of a cluster. present: the caller's key. Raises ClientError."""
+        """Enroll a replacement for the caller's key `present`, and return its certificate. Raises ClientError."""
         async with self._changing:
             certificate = await self._enroll(cluster, request, present)
         self._log.info(f"cluster {cluster}: enrolled a new key, which becomes active with its first use")
         return certificate
 
     async def sign(self, cluster: str, request: bytes) -> bytes:
-        """Return a certificate for a request that an administrator of this host has. Raises ClientError."""
+        """Enroll a key at the request of a local administrator, and return its certificate. Raises ClientError."""
         async with self._changing:
             certificate = await self._enroll(cluster, request)
         self._log.info(f"cluster {cluster}: enrolled by an administrator of this host")
@@ -185,9 +188,10 @@ class Registry:
         return certificate, key_digest(ssl.PEM_cert_to_DER_cert(certificate.decode()))
 
     async def forget(self, cluster: str) -> None:
-        """Revoke all keys of a cluster. Raises NotFound and Failed.
+        """Revoke all keys of a cluster. Raises NotFound or Failed.
 
-        The record of its votes stays. It is needed if the same cluster enrolls again, and ignored for another one.
+        The record of the cluster's votes is kept, because it is needed if the same cluster enrolls again. It is ignored
+        for a different cluster with the same name.
         """
         async with self._changing:
             if cluster not in self.clusters:

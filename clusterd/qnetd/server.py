@@ -33,9 +33,9 @@ Its record ends together with the key, so it is written to the probe's file, whi
 
 
 class ArbiterServer:
-    """Serves all connections, and runs the core's requests.
+    """Serves all connections, and carries out the requests of the arbiter's core.
 
-    log: limits the lines about each address (limits.py).
+    log: a Log that rate-limits the lines about each address (limits.py).
     """
 
     def __init__(self, core: Arbiter, registry: Registry, files: StateDirectory, log: Log) -> None:
@@ -103,7 +103,7 @@ class ArbiterServer:
             self.core.restart(cluster, clock())
 
     def _on_confirmed(self, cluster: str, key: str) -> None:
-        """Let the connections with a key that was provisional continue as those of the cluster."""
+        """Turn the connections that use the newly confirmed `key` into regular connections of the cluster."""
         for connection in self._connections.values():
             if (connection.cluster, connection.key) == (cluster, key):
                 connection.provisional = False

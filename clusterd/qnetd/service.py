@@ -47,7 +47,7 @@ def serve(address: str, port: int, state: Path, path: str, log: Log) -> int:
 
 
 async def _serve(listening: socket.socket, state: Path, path: str, log: Log) -> int:
-    """Raises Failed, Refused and OSError if the service cannot start."""
+    """Run the arbiter and return the exit code. Raises Failed, Refused or OSError if it cannot start."""
     log = AddressLog(log, clock)
     loop, stop, notify = asyncio.get_running_loop(), asyncio.Event(), Notifier()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -3,12 +3,12 @@
     identity.pem     the certificate authority and the server's certificate, with their keys (certificates.py)
     tokens           the digests of unused tokens (enrollment.py)
     clusters/NAME    the keys of a cluster (enrollment.py)
-    records/NAME     the last vote for half of a cluster's data (quorum/device/arbiter.py)
+    records/NAME     the last vote for a partition with half of a cluster's data (quorum/device/arbiter.py)
     records/disk.probe  written every 30 s, and never read (quorum/device/disk.py)
 
-All files but the first and the last have a checksum. The first three have a spare (transport/io/spare_files.py), from
-which they are restored at the start. A damaged record counts as missing: the arbiter then votes only for more than half
-of the data, and makes a new one.
+All files except identity.pem and disk.probe have a checksum. The identity, tokens and cluster files also have a spare
+copy (transport/io/spare_files.py), from which they are restored at startup. A damaged record counts as missing. The
+arbiter then votes only for a partition with more than half of the data, and writes a new record.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class StateDirectory:
         self._thread = ThreadPoolExecutor(1, "files")
 
     def read(self, name: str) -> bytes | None:
-        """Return the content of a file without its checksum, or None if it and its spare are lost. Raises OSError."""
+        """Return a file's content without its checksum, or None if no intact copy exists. Raises OSError."""
         path = self.path / name
         data = spare_files.read_intact(path, _has_checksum)
         if data is None:
@@ -51,7 +51,7 @@ class StateDirectory:
         return strip_checksum(data)
 
     def keep(self, name: str, data: bytes) -> None:
-        """Restore a file or its spare if it differs from `data`, the intact content. Failures are only logged."""
+        """Rewrite a file or its spare copy if it differs from the intact content `data`. Failures are only logged."""
         path = self.path / name
         try:
             if spare_files.read_file(path) != data:
@@ -91,7 +91,7 @@ class StateDirectory:
         await self._run(name, lambda: spare_files.remove_both(self.path / name))
 
     async def _run(self, name: str, work: Callable[[], None]) -> None:
-        """Run a change on the thread. Log the first of several failures, and the next success."""
+        """Run `work` on the file thread. Log only the first of consecutive failures, and the next success."""
         try:
             await asyncio.get_running_loop().run_in_executor(self._thread, work)
         except OSError as error:
@@ -109,7 +109,7 @@ class StateDirectory:
 
 
 def file_of(folder: str, cluster: str) -> str:
-    """Return the name of a cluster's file in CLUSTERS or RECORDS. It has no dots, which begin the suffixes."""
+    """Return the relative path of a cluster's file in `folder`. Dots are escaped, because a dot starts a suffix."""
     return f"{folder}/{cluster.replace('%', '%25').replace('/', '%2F').replace('.', '%2E')}"
 
 

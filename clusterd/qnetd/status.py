@@ -34,7 +34,11 @@ def describe(core: ArbiterStatus, enrolled: dict[str, EnrolledCluster], port: in
 
 
 def _cluster(cluster: ClusterStatus | None, unix: Callable[[float], float]) -> dict[str, Any]:
-    """Return the state of a cluster. None: no node has connected since the arbiter started, and there is no record."""
+    """Return the status of a cluster for --json.
+
+    cluster: None if no node has connected since the arbiter started, and there is no record.
+    unix:    converts a time on the arbiter's clock to Unix time.
+    """
     algorithm = cluster.algorithm if cluster else None
     record = cluster.record if cluster else None
     until = cluster.waiting_until if cluster else None

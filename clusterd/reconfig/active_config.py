@@ -98,8 +98,9 @@ class ActiveConfig:
         entropy: Entropy,
         log: Log,
     ) -> None:
-        """
-        objection: returns why these quorum options cannot be applied now, or "".
+        """Start with the configuration `loaded`.
+
+        objection: returns why the given quorum options cannot be applied now, or "".
         date:      returns the Unix time in seconds, for messages to users.
         """
         self.config = loaded.config
@@ -159,7 +160,7 @@ class ActiveConfig:
     def _drop_unused_keys(self, body: bytes) -> None:
         """Drop all unused keys except the proposed one, which `body` names.
 
-        They belong to rotations that failed or will be refused, and would prevent the proposed key from being accepted.
+        Unused keys belong to rotations that failed or will be refused. They would block the proposed key.
         """
         for key in self._keyring.live():
             if key.generation > self._keyring.current.generation and key_name(key) != body:
@@ -170,14 +171,14 @@ class ActiveConfig:
         self._last_generation = max(self._last_generation, generation)
 
     def describe_judged(self, body: bytes) -> tuple[int, frozenset[NodeId]]:
-        """Return this text's config_version and nodes if it was the last text checked, otherwise 0 and no nodes."""
+        """Return the config_version and node ids of the text `body` if it was checked last; else 0 and no nodes."""
         text, version, nodes = self._described
         return (version, nodes) if text == body else (0, frozenset())
 
     def check_edit(self, text: bytes, file: str, rename: bool = False) -> None:
-        """Check a text that a user wants to activate. Raises ConfigRefused listing all problems.
+        """Check a configuration text that a user wants to activate. Raises ConfigRefused listing all problems.
 
-        Names that are unknown are errors, unless the active configuration contains them too.
+        Unknown settings are errors, unless the active configuration contains them too.
 
         file:   the file name for error messages.
         rename: True if the caller moves the files of renamed nodes.
@@ -247,7 +248,7 @@ class ActiveConfig:
         return loaded, difference
 
     def check_rotation(self) -> None:
-        """Raise Refused while the previous key is still live."""
+        """Raise Refused if the previous cluster key has not been retired yet."""
         if self.old_keys:
             raise Refused("the previous key rotation has not finished: try again in a minute")
 
@@ -263,7 +264,7 @@ class ActiveConfig:
         return self._last_generation, new_secret(self._last_generation, self._entropy)
 
     def key_name_of(self, generation: int) -> bytes:
-        """Return the name that members use to vote on the key of this generation, which must be live."""
+        """Return the name (see `key_name`) under which members vote on this generation's key, which must be live."""
         return next(key_name(key) for key in self._keyring.live() if key.generation == generation)
 
     def drop_key(self, name: bytes) -> None:
@@ -274,12 +275,12 @@ class ActiveConfig:
 
     @property
     def live_keys(self) -> list[ClusterKey]:
-        """The live keys, oldest generation first."""
+        """The cluster keys that have not been retired, oldest generation first."""
         return self._keyring.live()
 
     @property
     def old_keys(self) -> list[int]:
-        """The live generations before the current one."""
+        """The generations of the cluster keys that are older than the current key but not yet retired."""
         current = self._keyring.current.generation
         return [key.generation for key in self._keyring.live() if key.generation < current]
 

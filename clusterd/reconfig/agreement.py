@@ -10,13 +10,12 @@ A member that was absent gets the active configuration at the barrier. All membe
 lowest-numbered member with the active version sends its text. After applying a removal, each member immediately reports
 which cluster keys the removed node may hold (OUTSIDE). All members repeat this report at each barrier.
 
-A node whose disk was replaced has forgotten what it had agreed to, but counts for quorum. So there are no new changes
-while the store lacks newer writes for the same reason.
+A node whose disk was replaced has lost its record of agreed changes, but still counts for quorum. New changes are
+therefore refused while the store reports that an absent node or a lost disk may have newer writes.
 
 The barrier also resolves interrupted changes (member_report.py). If any member has applied the change, all members
 adopt it. If a required vote is missing, the change is dropped. If all members have agreed, the change is proposed
-again. So is a change that one part of a split cluster made, if another part had quorum after that and continued
-without it.
+again. A change is also proposed again if one partition applied it, but another partition later had quorum without it.
 """
 
 from __future__ import annotations
@@ -98,10 +97,10 @@ class KeysOutside:
 
 @dataclass(frozen=True, slots=True)
 class ExclusionTimes:
-    """The members' shortest and longest exclusion time in seconds.
+    """The shortest and longest time, in seconds, after which any member may exclude a silent node from the ring.
 
-    shortest: no quorum verdict may stay valid for longer.
-    longest:  infinity if it is unknown.
+    shortest: the upper limit for the lifetime of a quorum verdict.
+    longest:  infinity if some member's time is unknown.
     """
 
     shortest: float
@@ -110,7 +109,7 @@ class ExclusionTimes:
 
 @dataclass(frozen=True, slots=True)
 class ReformRing:
-    """A request to form a new ring, because some members report their exclusion time only then."""
+    """A request to form a new ring, because older versions report their exclusion time only when a ring forms."""
 
 
 @dataclass(slots=True)
@@ -276,7 +275,7 @@ class Agreement:
             self.malformed += 1
 
     def judge_again(self) -> None:
-        """Judge the pending change again. Call this when the reason for postponing the decision may no longer apply."""
+        """Recheck the pending change. Call this when the reason for postponing the vote may no longer apply."""
         change = self._change
         if change is not None and not change.answered:
             self._judge_and_vote(change)
@@ -286,9 +285,9 @@ class Agreement:
     def on_verdict(self, quorate: bool, missing: str | None = "") -> None:
         """Record whether this node has quorum. If it does, propose any interrupted change again.
 
-        missing: why an absent node or a lost disk may have a newer configuration than all members; "" if none has, None
-                 if that is not known yet. Nodes with replaced disks count for quorum, but have forgotten what they had
-                 agreed to. The store knows whether enough of the other disks are present.
+        missing: why an absent node or a lost disk may have a newer configuration than all members; "" if none can, None
+                 if that is not known yet. Nodes with replaced disks count for quorum, but have lost their records of
+                 agreed changes. The store determines whether enough of the other disks are present.
         """
         self.was_quorate, self._missing = quorate, missing
         if self._is_decisive and self._restarted:
@@ -328,7 +327,7 @@ class Agreement:
         return self._is_decisive and self.version == self._latest
 
     def least_accepted(self) -> int | None:
-        """Return the lowest version to accept from a node outside the ring, or None to accept none.
+        """Return the lowest configuration version to accept from a node outside the ring, or None to accept none.
 
         With quorum, this node accepts a change only if it has agreed to the change and does not know the outcome.
         """
@@ -346,11 +345,14 @@ class Agreement:
             self._propose(ChangeKind.CONFIG, text)  # in message order, like any other change
 
     def send_outside(self) -> None:
-        """Tell all members which key a removed node may hold (`outside`), without waiting for the next barrier."""
+        """Multicast the newest key generation that a removed node may hold, without waiting for the next barrier."""
         self._multicast(_OUTSIDE, Writer().u64(self.outside).done())
 
     def set_exclusion(self, seconds: float, now: float) -> None:
-        """Set this node's exclusion time and report it to the other members, which adapt their verdicts to it."""
+        """Set the time after which this node may exclude a silent node, and report it to the other members.
+
+        The members limit the lifetime of their quorum verdicts accordingly.
+        """
         self.exclusion = seconds
         if self._members and seconds != self._reported_exclusion:
             self._reported_exclusion, self._exclusions_due = seconds, now + EXCLUSION_REPORT_TIMEOUT
@@ -399,7 +401,7 @@ class Agreement:
         )
 
     def sync_exclusions(self, blobs: dict[NodeId, bytes]) -> ExclusionTimes:
-        """Return the members' exclusion times."""
+        """Store the exclusion times from the members' barrier reports. Return the shortest and the longest."""
         self._exclusions = {node: report.exclusion for node, report in self.decode_reports(blobs).items()}
         return self._exclusion_times()
 
@@ -410,8 +412,7 @@ class Agreement:
         return frozenset(node for node, report in reports.items() if report.version == version)
 
     def is_ahead(self, blobs: dict[NodeId, bytes]) -> bool:
-        """Return True if this node's version is newer than the active one, which means that the other members have
-        missed a change."""
+        """Return True if this node's version is newer than the active one, so the other members missed a change."""
         return self.version > member_report.active_version(self.decode_reports(blobs))[0]
 
     def store_levels(self, blobs: dict[NodeId, bytes]) -> dict[NodeId, int]:
@@ -450,7 +451,7 @@ class Agreement:
     def propose_active(self) -> None:
         """Propose this node's configuration to the members that missed the change to it.
 
-        Do nothing if there was no such change, but the file was edited.
+        Do nothing if the configuration came from editing the file rather than from an agreed change.
         """
         self._doubts.unfinished = self._doubts.unfinished or self._prepared.find(self.text)
         self._propose_again()
@@ -525,8 +526,7 @@ class Agreement:
             self._vote(change, reasons)
 
     def _record(self, change: _Change) -> bool:
-        """Record the change on disk, and vote once the record is written. Return False if the change removes this
-        node."""
+        """Record the change on disk; the vote follows after the write. Return False if the change removes this node."""
         change.version, listed = self._describe(change.body)
         if self._me not in listed:
             return False
@@ -537,8 +537,7 @@ class Agreement:
         return True
 
     def _write_records(self) -> int:
-        """Write the records to disk. Return the receipt, which is negative to distinguish it from the ring's
-        receipts."""
+        """Request a write of the agreed changes. Return its receipt, which is negative, unlike the ring's receipts."""
         self._receipt -= 1
         self.events.append(Persist(self._receipt, NAME, self._prepared.encode()))
         return self._receipt

@@ -84,7 +84,7 @@ class ConfigCatchup:
         self.malformed = 0
 
     def set_outside(self, nodes: frozenset[NodeId], now: float) -> None:
-        """Set the listed nodes that are reachable but not in the ring."""
+        """Set the configured nodes that are reachable but not in the ring."""
         self._outside = {node: self._outside.get(node, now) for node in sorted(nodes)}
         if not self._outside:
             self._due = None

@@ -27,7 +27,7 @@ class Drain:
     """
 
     def __init__(self, me: NodeId, replica: Replica, votes: Callable[[], dict[NodeId, int]]) -> None:
-        """votes: returns node id -> votes in the active configuration."""
+        """Start with no removal. `votes` returns the votes in the active configuration, by node id."""
         self._me = me
         self._replica = replica
         self._votes = votes

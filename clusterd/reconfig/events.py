@@ -12,8 +12,7 @@ from transport.events import Persist
 
 @dataclass(frozen=True, slots=True)
 class TrialStarted:
-    """An event that reports the start of a trial. The new configuration stays if all members confirm it within `window`
-    seconds."""
+    """Reports that a new configuration is on trial. It is kept if all members confirm it within `window` seconds."""
 
     version: int
     window: int
@@ -21,10 +20,11 @@ class TrialStarted:
 
 @dataclass(frozen=True, slots=True)
 class TrialEnded:
-    """An event that reports the end of a trial.
+    """Reports the end of a configuration's trial (trial.py).
 
-    kept:    True if all members have confirmed `version`. In this case, `reasons` to `seconds` are unset.
-    now:     the version that is active instead.
+    kept:    True if all members have confirmed `version`. Then `reasons`, `now`, `back`, `before` and `seconds` are
+             unset.
+    now:     the version that is active instead of `version`.
     back:    True if the change was rolled back to the text of version `before`.
     reasons: why the change was not confirmed.
     seconds: how long the trial took.

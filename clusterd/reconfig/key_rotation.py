@@ -32,7 +32,7 @@ the ring."""
 
 
 class KeyRotation:
-    """Runs this node's rotations.
+    """Runs the cluster key rotations on this node.
 
     Invariant: if an old key is live, its retirement is scheduled. If a rotation is necessary, its start is scheduled.
     """

@@ -82,10 +82,10 @@ def decode(blob: bytes) -> MemberReport | None:
 
 
 def active_version(reports: Mapping[NodeId, MemberReport]) -> tuple[int, list[NodeId]]:
-    """Return the active version and the members that have it.
+    """Return the cluster's active configuration version, and the members that have it.
 
-    This is the newest version that was active at a member, or the newest of all if none was. A newer version is active
-    if one of these members has agreed to it and any member has applied it.
+    This is the newest version that a member used with quorum or, if no member had quorum, the newest of all. An even
+    newer version takes precedence if one of these members has agreed to it and any member has applied it.
     """
     acting = {node: report for node, report in reports.items() if report.was_active} or reports
     version = max((report.version for report in acting.values()), default=0)
@@ -109,11 +109,10 @@ def was_refused(change: PreparedChange, reports: Mapping[NodeId, MemberReport]) 
 
 
 def next_proposer(change: PreparedChange, reports: Mapping[NodeId, MemberReport]) -> NodeId | None:
-    """Return the node that must re-propose the change: the lowest-numbered holder, if all holders are present and none
-    has applied it.
+    """Return the node that must propose an interrupted change again: the lowest-numbered one that has recorded it.
 
-    The only node that had applied the change may have lost its disk since then. Even in that case, it is correct to
-    propose the change again. Return None if a holder is absent, or if a member has this version or a newer one.
+    Return None if any of the change's holders is absent, or if a member has this version or a newer one. Proposing the
+    change again is correct even if a node had applied it and has since lost its disk.
     """
     if not all(node in reports for node in change.holders):
         return None

@@ -36,15 +36,14 @@ from transport.service import Multicast, Service
 
 
 class ReconfigService(Service):
-    """A service that handles the configuration channel. Its parts are public, and `advance` carries out their
-    requests."""
+    """The service for the configuration channel. Its components are public; `advance` executes their requests."""
 
     name = "config"
 
     def __init__(
         self, context: NodeContext, removals: RemovedNodes, prepared: PreparedChanges, trial: TrialRecord
     ) -> None:
-        """removals, prepared, trial: the state read from files at startup."""
+        """Create the service. `removals`, `prepared` and `trial` are the state that was read from files at startup."""
         active_config = context.active_config
         self._me = context.me
         self._endpoint = context.endpoint
@@ -78,7 +77,7 @@ class ReconfigService(Service):
         self.trial_coordinator = TrialCoordinator(context, self.agreement, trial)
 
     def _judge(self, kind: ChangeKind, body: bytes, in_force: bool) -> list[str] | None:
-        """Judge a change (see agreement.Judge)."""
+        """Return the objections to a change, or None to postpone the vote (see agreement.Judge)."""
         reasons = self.trial_coordinator.find_objections(kind, body, in_force)
         if reasons != [] or kind is not ChangeKind.CONFIG or self.agreement.pending_text != body:
             return reasons
@@ -144,7 +143,7 @@ class ReconfigService(Service):
         self.tree_copy.set_holders(newest)
 
     def _set_exclusion_times(self, times: ExclusionTimes, now: float) -> None:
-        """Change the lease and, in the same step, all timers that renew it."""
+        """Adapt the quorum lease, and all timers that renew it, to the members' exclusion times in one step."""
         self._votequorum.limit_exclusion(times.shortest, now)
         self._endpoint.set_exclusion_times(times.shortest, times.longest, now)
 
@@ -162,7 +161,7 @@ class ReconfigService(Service):
         self.trial_coordinator.on_verdict(quorate, now)
 
     def on_store_status(self) -> None:
-        """Handle a change of the store's status: the members may have compared their stores."""
+        """Recheck pending changes once the store has determined whether absent nodes may have newer data."""
         missing = self._replica.missing_writes()
         if missing is not None:
             self.agreement.on_verdict(self.agreement.was_quorate, missing)

@@ -1,7 +1,7 @@
 """Treats writes to corosync.conf in the tree as requests to change the configuration.
 
 The members first agree on the new text and activate it; then the tree is changed (server/handlers/config_file.py).
-This module finds such operations, the text that each one requests, and the operation to apply to the tree afterwards.
+This module recognizes such writes, extracts the requested text, and builds the operation that then updates the tree.
 Files with other names, such as `corosync.conf.new`, are ordinary files.
 """
 
@@ -40,7 +40,7 @@ class ConfigRequest:
 
 
 def may_change_config(operation: Operation) -> bool:
-    """Return True if the operation may change the file. This check is cheap, because it runs for every operation."""
+    """Return True if the operation may change corosync.conf. The check must be cheap: it runs for every operation."""
     if operation.kind is Kind.TRANSACTION:
         return any(may_change_config(part) for part in operation.parts)
     return operation.kind is not Kind.SET_TIME and (_is_at(operation.path) or _is_at(operation.to))
@@ -87,7 +87,7 @@ def find_request(state: TreeState, operation: Operation, in_force: bytes | None)
 
 
 def _removes_file(operation: Operation) -> bool:
-    """Return True if any part of the operation removes or moves the file."""
+    """Return True if any part of the operation removes or moves corosync.conf."""
     if operation.kind is Kind.TRANSACTION:
         return any(_removes_file(part) for part in operation.parts)
     moved = operation.kind is Kind.RENAME and operation.to != CONFIGURATION
@@ -95,7 +95,7 @@ def _removes_file(operation: Operation) -> bool:
 
 
 def _unconditional(operation: Operation) -> Operation:
-    """Return the operation without conditions on the file's previous state."""
+    """Return the operation without its conditions on the previous state of corosync.conf."""
     if operation.kind is Kind.TRANSACTION:
         conditions = tuple((path, revision) for path, revision in operation.conditions if path != CONFIGURATION)
         return replace(operation, conditions=conditions, parts=tuple(map(_unconditional, operation.parts)))
@@ -105,8 +105,7 @@ def _unconditional(operation: Operation) -> Operation:
 
 
 def _depends_on_content(operation: Operation) -> bool:
-    """Return True if the operation depends on the file's previous content: it requires a specific revision or changes
-    only part of the file."""
+    """Return True if the operation requires a specific revision of corosync.conf, or changes only part of the file."""
     if operation.kind is Kind.TRANSACTION:
         return CONFIGURATION in dict(operation.conditions) or any(_depends_on_content(part) for part in operation.parts)
     return operation.path == CONFIGURATION and (operation.condition is not None or operation.kind is Kind.WRITE)

@@ -8,15 +8,16 @@ members return to the previous text, under a new version number.
     deadline passed without all FINE -> one member proposes the previous text -> agreed like any other change
 
 A change cannot be both kept and rolled back. Before a node keeps it, all members of a quorate ring have recorded on
-disk that every member sent FINE. If a disk fails, it is enough that the others have, provided that they hold the votes
-for a quorum by themselves. Every later quorate ring contains one of them and keeps the change too. A rollback is
-proposed only after the deadline, when nodes no longer send FINE, and only in a ring without such a record. The rollback
-itself is an ordinary agreement, in which votes are counted according to the active text. So a trial adds no new way to
-activate a configuration, and no way for two partitions to be quorate (quorum/overlap.py checks both steps).
+disk that every member sent FINE. If a member's disk fails, the other members' records suffice, provided that these
+members have a quorum by themselves. Every later quorate ring contains a node with such a record, and keeps the change
+too. A rollback is proposed only after the deadline, when nodes no longer send FINE, and only in a ring without such a
+record. The rollback itself is an ordinary agreement, in which votes are counted according to the active text. So a
+trial adds no new way to activate a configuration, and no way for two partitions to be quorate (quorum/overlap.py checks
+both steps).
 
 The new text may prevent the nodes from reaching each other. Therefore, after the deadline, a node without quorum
-alternates between the links of the previous text and those of the new one until it has quorum (`SwitchLinks`). This
-changes only its addresses. The intervals are measured from the deadline, so all nodes switch at the same time.
+alternates between the links of the previous text and those of the new one until it has quorum (`SwitchLinks`). A switch
+changes only the node's addresses. The intervals are measured from the deadline, so all nodes switch at the same time.
 
 The messages WORD and TRIAL (docs/internals/wire-protocol.md) use the configuration channel. This is a core as described
 in transport/core.py.
@@ -61,14 +62,14 @@ Path = tuple[NodeId, LinkId]
 
 @dataclass(frozen=True, slots=True)
 class SwitchLinks:
-    """A request to switch to the previous text's links, or back to those of the active text."""
+    """A request to switch to the previous configuration's links, or back to those of the active configuration."""
 
     previous: bool
 
 
 @dataclass(frozen=True, slots=True)
 class ProposeRollback:
-    """A request to propose a rollback to the previous text."""
+    """A request to propose a rollback to the previous configuration."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,10 +92,11 @@ class Trial:
         of: bytes,
         date: Callable[[], int],
     ) -> None:
-        """
-        votes:  returns node id -> votes in the active text.
+        """Create the tracker from the saved state.
+
+        votes:  returns the votes in the active configuration, by node id.
         record: the state saved by the previous process.
-        of:     SHA-256 of the active text.
+        of:     SHA-256 of the active configuration's text.
         date:   returns seconds since 1970.
         """
         self._me = me
@@ -137,7 +139,7 @@ class Trial:
 
     @property
     def waits_for_disk(self) -> bool:
-        """True if all members have sent FINE, so that there is no rollback, but one of them cannot store that."""
+        """True if all members have confirmed the change, ruling out a rollback, but one cannot record this on disk."""
         return self.record.state is TrialState.AGREED and bool(self._unstored)
 
     def resume(self, steady: float, now: float) -> None:
@@ -210,9 +212,9 @@ class Trial:
         self._advance(now)
 
     def set_aside(self, now: float) -> bool:
-        """Forget the trial, because the other members missed the change. They start a new one once they agree to it.
+        """Discard the trial, because the other members missed the change. A new trial starts once they agree to it.
 
-        Return False if the trial has failed. It then continues, and the change is rolled back.
+        Return False if the trial's deadline has passed. The trial then stays open, and the change is rolled back.
         """
         if self.record.state is TrialState.OPEN and now >= self.deadline:
             return False
@@ -228,7 +230,7 @@ class Trial:
         self._advance(now)
 
     def set_paths(self, up: Set[Path], now: float) -> None:
-        """Set the paths that are up."""
+        """Set the network paths, as (peer, link) pairs, that are currently up."""
         self._up = up
         self._advance(now)
 
@@ -289,7 +291,7 @@ class Trial:
         return own + tuple(others[reason] for reason in others if reason not in own) + disks
 
     def _own_missing(self) -> tuple[str, ...]:
-        """Return what this node lacks, in words that also fit after the rollback."""
+        """Describe the members and links that this node cannot reach. The wording stays valid after a rollback."""
         record, name = self.record, self._name_of
         away = [node for node in record.members if node not in self._members]
         down = [(peer, link) for peer, link in record.wanted if peer not in away and (peer, link) not in self._up]
@@ -356,7 +358,7 @@ class Trial:
         return steady_at
 
     def _check_disks(self, now: float) -> float | None:
-        """End the trial without the members that cannot store AGREED, if possible. Return when to check again."""
+        """Keep the change if enough members have stored AGREED, even if others cannot. Return when to check again."""
         if self.record.state is not TrialState.AGREED or not self._quorate or self._me not in self._participants:
             self._disks_due, self._unstored = None, ()
         elif self._disks_due is None:
@@ -448,7 +450,7 @@ class Trial:
         return self._receipt
 
     def send_trial(self, now: float) -> None:
-        """Send the trial to members that have the text but no record of its trial."""
+        """Send the trial's parameters to members that have the new configuration but no record of its trial."""
         record = self.record
         left = max(0, round((self.deadline - now) * 1000))
         writer = Writer().u8(_VERSION).u8(TRIAL).raw(record.of).u32(left).u32(record.window).u16(len(record.members))

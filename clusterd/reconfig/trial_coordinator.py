@@ -39,7 +39,7 @@ class TrialCoordinator:
     """
 
     def __init__(self, context: NodeContext, agreement: Agreement, record: TrialRecord) -> None:
-        """record: the state of the last trial, read from its file."""
+        """Create the coordinator. `record` is the state of the last trial, as read from disk."""
         active_config = context.active_config
         self._me = context.me
         self._endpoint = context.endpoint
@@ -284,7 +284,7 @@ class TrialCoordinator:
             self._log.warning(f"config: version {version} cannot be rolled back yet: {refusal}")
 
     def update_addresses(self, now: float) -> None:
-        """Use the present addresses of the host names in the active text."""
+        """Switch to the current addresses of the host names in the active configuration, if they have changed."""
         loaded, (transport, resolve) = self._active_config.load_previous(self._active_config.config.text), self._active
         if loaded is not None and loaded.resolve != resolve:
             self._active = transport, loaded.resolve
@@ -292,9 +292,9 @@ class TrialCoordinator:
                 self._switch_links(False, now)
 
     def _switch_links(self, previous: bool, now: float) -> None:
-        """Switch to the previous text's links, or back to those of the active text.
+        """Switch to the previous configuration's links, or back to those of the active configuration.
 
-        The longer of the two texts' token timeouts applies, because the members have not agreed on the switch.
+        The longer of the two token timeouts applies, because the members have not agreed on the switch.
         """
         present, resolve = self._active
         totem = present.totem

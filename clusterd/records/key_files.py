@@ -51,13 +51,13 @@ def restore_keyring(authkey: bytes, saved: bytes | None) -> Keyring:
 
 
 def current_secret(saved: bytes) -> bytes | None:
-    """Return the content of the authkey file that belongs to a keyring file, or None if the latter is invalid."""
+    """Return the current cluster key from the keyring file `saved`, in authkey format; None if `saved` is invalid."""
     found = _decode(saved)
     return None if found is None else found[1].current.secret
 
 
 def _decode(saved: bytes) -> tuple[bytes, Keyring] | None:
-    """Return the fingerprint of the authkey and the keys in a keyring file, or None if it is invalid."""
+    """Decode a keyring file. Return the fingerprint of its authkey and the keyring, or None if the file is invalid."""
     if saved[:1] == bytes([_OLD_VERSION]):
         saved, checksum = saved[:-32], saved[-32:]
         if hashlib.sha256(saved).digest() != checksum:
@@ -91,8 +91,7 @@ def _keyring(current: int, keys: list[tuple[int, int, bytes]]) -> Keyring:
 
 
 def encode_keyring(keyring: Keyring) -> tuple[bytes, bytes]:
-    """Return the contents of the authkey file and the keyring file, the latter without its checksum. Both are
-    secret."""
+    """Return the contents of the authkey file and of the keyring file (without its checksum). Both are secret."""
     current = keyring.current
     writer = Writer().u8(_VERSION).raw(_fingerprint(current.secret)).u64(current.generation)
     live, retired = keyring.live(), keyring.retired()

@@ -77,14 +77,14 @@ class PreparedChanges:
         return [change.text for change in self._held]
 
     def find(self, text: bytes) -> PreparedChange | None:
-        """Return the agreed change to this text, or None if there is none. It may be active."""
+        """Return the recorded change with this configuration text, even if it is already active, or None."""
         return next((change for change in self._held if change.version and change.text == text), None)
 
     def keep_active(self, version: int, text: bytes) -> bool:
-        """Keep the active configuration, and drop the changes before it. Return True if that changed the records.
+        """Drop the records older than the active configuration. Return True if the records have changed.
 
         The record of the active version stays, because its configuration file may not have been written yet. If there
-        is none, its text is kept as version 0, which is never in doubt.
+        is no such record, the active text is added as version 0, which is never in doubt.
         """
         before = self._held
         self._held = [change for change in before if change.version >= version]
@@ -93,7 +93,7 @@ class PreparedChanges:
         return self._held != before
 
     def add(self, change: PreparedChange, version: int, text: bytes) -> None:
-        """Add a change, and drop those before the active configuration, which has this version and text."""
+        """Add a change, and drop the records older than the active configuration, given by `version` and `text`."""
         self.keep_active(version, text)
         self._held.append(change)
 

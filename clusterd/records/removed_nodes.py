@@ -51,7 +51,7 @@ class RemovalsChanged:
 class RemovedNodes:
     """Tracks the 64 most recently removed nodes, each listed once.
 
-    forgotten: the newest cluster key that a node may hold whose record was lost; 0 for none.
+    forgotten: after the records were lost, the newest key generation that an unrecorded node may hold; otherwise 0.
     """
 
     def __init__(self, known: Iterable[RemovedNode] = (), forgotten: int = 0) -> None:

@@ -16,7 +16,7 @@ from clusterd.state import last_config
 
 @dataclass(frozen=True, slots=True)
 class NodeFiles:
-    """The daemon's options that select its files, as on its command line."""
+    """The daemon's command-line options that specify its files and its node name."""
 
     config: Path
     state: Path
@@ -46,8 +46,8 @@ def read_config(
 ) -> ClusterConfig:
     """Read and check the configuration. Raises ConfigError if it is invalid or cannot be read.
 
-    state:  the state directory. The last configuration in it shows what the cluster already runs with.
-    strict: refuse all other unknown names, as in a change to a running cluster.
+    state:  the state directory, which holds the last configuration that this node ran with.
+    strict: refuse unknown settings unless that last configuration has them too, as in a change to a running cluster.
     rights: the context in which files are read (see clusterd/host/owner.py).
     """
     try:
@@ -66,7 +66,8 @@ def load_for_this_host(
 ) -> ClusterConfig:
     """Load a configuration as `load_config` does, for the node with this host's name or one of its addresses.
 
-    node: the name or id of the node instead.
+    node: the name or id of the node to select; None to match by this host's name or addresses.
+
     Host names among the addresses are resolved only if nothing else identifies the node.
     """
     from clusterd.host import resolver
@@ -91,7 +92,7 @@ def key_paths(options: NodeFiles, config: ClusterConfig) -> tuple[Path, Path]:
 
 
 def read_keys(key: Path, identity: Path, config: ClusterConfig) -> tuple[bytes, bytes]:
-    """Read both keys. Raises KeyFileError.
+    """Read the cluster key and this node's private key. Raises KeyFileError.
 
     The private key must match the identity listed for this node.
     """

@@ -7,11 +7,12 @@ Every file has a verified second copy in the state directory:
     authkey           the keyring (clusterd/records/key_files.py)
     identity.key      its spare
 
-The daemon restores a file from its copy when it starts. Two repairs need an operator, and the daemon does not start
-until then: that of corosync.conf, which may have been changed on purpose, and that of a file whose copy is lost too.
-A node must not vote after it has forgotten a promise, a ring number or a removal.
+The daemon restores a file from its copy when it starts. In two cases, it does not start until an operator has run the
+repair. The first is a damaged corosync.conf, which may have been changed on purpose. The second is a file whose copy is
+lost too: a node must not vote after losing its record of an agreed change, a ring number or a removal.
 
-The spare of identity.key is written last. Once it exists, so do all files in RECORDS, and a missing one is lost.
+The spare of identity.key is written last. Once it exists, all files in RECORDS have been created, so a missing one
+counts as lost.
 """
 
 from __future__ import annotations
@@ -114,7 +115,7 @@ class Damage:
     manual: bool = True
 
     def hint(self) -> str:
-        """Return the next step."""
+        """Return the advice that tells the operator what to do next."""
         if self.content is None:
             return self.advice
         return "run `clusterctl recover`" + (f", or {self.advice}" if self.advice else "")
@@ -123,7 +124,7 @@ class Damage:
 def find_damage(files: NodeFiles) -> list[Damage]:
     """Return the damaged files of a node. Writes nothing. Raises OSError.
 
-    Return none if its configuration is unusable and has no copy, because then it has never run.
+    The list is empty if the configuration is unusable and has no copy, because then the node has never run.
     """
     config, found = _check_config(files)
     if config is None:
@@ -137,9 +138,9 @@ def find_damage(files: NodeFiles) -> list[Damage]:
 
 
 def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object]) -> None:
-    """Replace the files that have a replacement, and keep the damaged ones beside them.
+    """Replace each damaged file for which a replacement exists, and keep the damaged version next to it.
 
-    After an interruption, `find_damage` returns the rest. Raises OSError, and StoreBusy if the daemon runs.
+    After an interruption, `find_damage` returns the remaining files. Raises OSError, and StoreBusy if the daemon runs.
     """
     store = files.state / "store"
     lock = generations.lock(store) if found and store.is_dir() else None
@@ -156,10 +157,11 @@ def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object
 
 
 def mark_lost_store(state: Path, identity: bytes | None) -> None:
-    """Leave a trace of the store if its whole directory has disappeared since this node last ran. Raises OSError.
+    """Create an empty CURRENT file if the store's directory has disappeared since this node last ran. Raises OSError.
 
-    Call this before the store is opened. Without a trace, it would count as new, and a single node would begin an empty
-    tree. Joining, leaving and restoring remove the spare of the identity together with the store.
+    Call this before the store is opened. Without this file, the store would count as new, and a single node would start
+    with an empty tree. A store is known to have existed if the spare of identity.key exists, because joining, leaving
+    and restoring remove both together.
 
     identity: this node's private key; None in local mode, which does not read it.
     """
@@ -194,10 +196,10 @@ def save_copies(state: Path, identity: bytes, keyring: Keyring, log: Log) -> Non
 
 
 class _StateDirectory:
-    """The state files as they are now.
+    """Reads the state files and their spare copies.
 
-    Version 0.3 does not update the spares. They are therefore ignored if it has run since they were written: then the
-    node has another identity, or has reserved further ring numbers.
+    Version 0.3 does not update the spares, so they are ignored if that version has run since they were written. This is
+    assumed if the node has another identity, or has reserved further ring numbers.
     """
 
     def __init__(self, path: Path, identity: bytes | None) -> None:
@@ -218,7 +220,7 @@ class _StateDirectory:
         return data if data is not None and _is_valid(name, data) else None
 
     def find_damage(self, generation: int) -> Iterator[Damage]:
-        """Yield the damaged files. generation: that of the cluster key."""
+        """Yield the damaged state files. `generation` is the generation of the cluster key."""
         for name in SPARED:
             path = self._path / name
             data, intact = read_file(path), self.read(name)
@@ -238,7 +240,7 @@ class _StateDirectory:
 
 
 def _substitute(name: str, generation: int) -> bytes:
-    """Return the content for a lost file that assumes the worst. generation: that of the cluster key."""
+    """Return worst-case replacement content for a lost state file. `generation` is that of the cluster key."""
     if name == RING_SEQ:
         return ring_seq_reserve.UNKNOWN
     if name == removed_nodes.NAME:
@@ -295,7 +297,7 @@ def _read_last_config(state: Path) -> ClusterConfig | None:
 
 
 def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
-    """Return True if a valid text is a damaged form of the last one, and not one that this node has agreed to."""
+    """Return True if the valid configuration `text` looks like a corrupted copy of `last`, and was never agreed."""
     if last.rstrip(b"\n") == text.rstrip(b"\n") or not is_damaged_copy(text, last):
         return False
     agreed = _StateDirectory(state, None).read(prepared.NAME)
@@ -303,7 +305,7 @@ def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
 
 
 def _check_key(path: Path, copy: bytes | None, config: ClusterConfig) -> Iterator[Damage]:
-    """Yield the damage to the cluster key. An administrator may have replaced it with a different one."""
+    """Yield the damage to the cluster key, if any. A completely different key counts as a deliberate replacement."""
     data = read_file(path)
     usable = data is not None and authkey.MIN_KEY <= len(data) <= authkey.MAX_KEY
     if usable and not (data and copy and is_damaged_copy(data, copy)):
@@ -350,6 +352,6 @@ def _intact_identity(path: Path, config: ClusterConfig) -> bytes | None:
 
 
 def _is_listed(private: bytes | None, config: ClusterConfig) -> bool:
-    """Return True if the nodelist has the public half of this key for this node."""
+    """Return True if this node's identity in the nodelist is the public key that belongs to `private`."""
     listed = config.transport.nodes[config.me].identity
     return private is not None and len(private) == authkey.IDENTITY and authkey.public_half(private) == listed

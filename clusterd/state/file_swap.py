@@ -64,7 +64,7 @@ class FileSwap:
         return journal is not None and journal.get("asked", False)
 
     def mark_vote_requested(self) -> None:
-        """Record that the vote is being requested. Raises OSError.
+        """Record that this host is about to ask the cluster for its vote. Raises OSError.
 
         From now on, the cluster decides whether the new files stay.
         """

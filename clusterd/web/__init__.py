@@ -1,1 +1,1 @@
-"""clusterd-web: the HTTPS service for joining hosts."""
+"""clusterd-web: the HTTPS service for browsers, monitoring programs and joining hosts."""

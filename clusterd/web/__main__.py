@@ -216,7 +216,7 @@ class Server(uvicorn.Server):
         await self.serve([listening])
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Accept connections through an Entrance, because uvicorn can serve only one of HTTP and HTTPS on a port."""
+        """Accept connections through an Entrance, because uvicorn cannot serve both HTTP and HTTPS on one port."""
         await super().startup([])
         self._entrances = [
             Entrance(
@@ -239,7 +239,7 @@ class Server(uvicorn.Server):
         self._stopping.set()
 
     async def main_loop(self) -> None:
-        """Wait for `stop`. uvicorn's own loop wakes up ten times per second, to check for that and to set the date."""
+        """Wait for `stop`. This replaces uvicorn's loop, which polls ten times per second and updates the date."""
         await self._stopping.wait()
 
     @contextlib.contextmanager

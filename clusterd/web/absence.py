@@ -1,4 +1,4 @@
-"""Finds out since when offline nodes are silent."""
+"""Determines when each offline node was last reachable."""
 
 from __future__ import annotations
 

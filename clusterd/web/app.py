@@ -1,9 +1,9 @@
 """Combines the web service's routes, and protects the pages against other websites.
 
-A browser sends its cookie with every request, even if another website has caused it. Therefore requests that change
-something must come from our own pages. This includes those without a cookie: another website could log in its visitors
-as another user, or use them to guess passwords. The name in the address must be one of this node's, because another
-website could make its own name point to this node.
+A browser sends its cookie with every request, even one that another website triggered. Requests that change something
+must therefore come from our own pages, even if they have no cookie. Otherwise, another website could log its visitors
+in as another user, or use their browsers to guess passwords. The host name in the URL must belong to this node, because
+another website could point its own name at this node (DNS rebinding).
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ class Protection:
     def _find_refusal(self, request: HTTPConnection, changes: bool) -> str:
         """Return why a request is refused, or "".
 
-        changes: True if the request may change something. WebSockets count, because any website can open them.
+        changes: True if the request may change something. Always True for WebSockets, which any website can open.
         """
         if not request.cookies and not any(name in request.headers for name in ("sec-fetch-site", "origin")):
             return ""
@@ -133,7 +133,7 @@ class Protection:
 
 
 def _size_of_head(scope: Scope) -> int:
-    """Return the size in bytes. The HTTP parser limits only a head that arrives in several pieces."""
+    """Return the size of the URL and headers in bytes. The HTTP parser limits it only if they arrive in pieces."""
     headers = sum(len(name) + len(value) for name, value in scope["headers"])
     return len(scope["path"]) + len(scope["query_string"]) + headers
 

@@ -1,4 +1,4 @@
-"""Connects to the daemon with the credential that a request contains, so that the daemon can judge the request.
+"""Connects to the daemon with the credential from an HTTP request, so that the daemon can authorize the request.
 
 Browsers send a session ticket as a cookie. Programs send an API token in the header Authorization: `Bearer NAME:SECRET`
 or, if they were written for Proxmox VE, `PVEAPIToken=USER!NAME=SECRET`. The user is ignored.
@@ -30,7 +30,7 @@ class NotLoggedIn(Denied):
 
 
 def token_of(request: HTTPConnection) -> str:
-    """Return the credential that a program has sent, or "". Browsers add other headers of this name by themselves."""
+    """Return the API token from the Authorization header, or "". Ignore other schemes, which browsers may send."""
     header = request.headers.get("authorization", "")
     scheme, _, token = header.partition(" ")
     if scheme.lower() == "bearer":

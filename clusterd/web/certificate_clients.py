@@ -32,7 +32,7 @@ async def find_own(cluster: AsyncClient, status: Status) -> list[str]:
 
 
 async def find_affected(cluster: AsyncClient, status: Status, removed: str) -> list[str]:
-    """Return the sentences about certificates that `clusterctl node remove` prints before it removes this node."""
+    """Return the certificate warnings that `clusterctl node remove` prints before it removes the node `removed`."""
     uses = await read_token_uses(cluster, status)
     with suppress(Denied, NotFound):
         tokens = {entry["path"].rpartition("/")[2] for entry in (await cluster.ls(API_TOKENS))["entries"]}

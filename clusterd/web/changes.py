@@ -1,7 +1,7 @@
 """Notifies open pages within a second after something has changed in the cluster.
 
-One task follows the daemon for all browsers. Pages receive no content, only a number that increases with each change,
-and then request their changed parts with their own permissions.
+One task watches the daemon on behalf of all browsers. A page receives no content, only a counter that increases with
+each change. The page then requests its changed parts with its user's permissions.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Changes:
         self._changed = asyncio.Condition()
 
     async def follow(self) -> None:
-        """Follow the daemon until cancelled. A daemon that stops or starts is a change, too."""
+        """Watch the daemon for changes until cancelled. A stop or start of the daemon also counts as a change."""
         while True:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._follow_events())
@@ -65,7 +65,7 @@ class Changes:
             self._changed.notify_all()
 
     async def numbers(self) -> AsyncIterator[int]:
-        """Yield the current number, then each later one, but at most one per MIN_INTERVAL."""
+        """Yield the change counter now and whenever it increases, but at most once per MIN_INTERVAL."""
         seen = -1
         while True:
             async with self._changed:
@@ -77,7 +77,7 @@ class Changes:
 
 
 def stream(changes: Changes, wait_until_revoked: Callable[[], Awaitable[object]]) -> StreamingResponse:
-    """Return server-sent events, one for each number, until the user's session ends."""
+    """Return a response that streams the change counter as server-sent events until the user's session ends."""
 
     async def events() -> AsyncIterator[str]:
         revoked = asyncio.ensure_future(wait_until_revoked())

@@ -1,4 +1,4 @@
-"""Draws small lines of the last five minutes. Pages contain them as SVG, so they need no script."""
+"""Draws small line charts of the last five minutes. Pages embed them as SVG, so no script is needed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ WIDTH, HEIGHT = 150, 24
 
 
 class Chart(NamedTuple):
-    """A line. points: for an SVG polyline. text: the same for those who cannot see it."""
+    """A line chart. points: the coordinates for an SVG polyline. text: a summary for screen readers."""
 
     points: str
     text: str

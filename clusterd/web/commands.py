@@ -1,7 +1,7 @@
 """Runs workflows for users of the pages, each in a worker process (clusterd/web/worker/).
 
-The worker acts with the permissions of the page's user, and can be killed after a timeout. Its steps appear on the page
-while it runs, and it continues if the browser disconnects. The page shows the command line that does the same.
+The worker has the permissions of the page's user, and can be killed after a timeout. It keeps running if the browser
+disconnects. The page shows the worker's progress and the equivalent command line.
 """
 
 from __future__ import annotations
@@ -60,15 +60,15 @@ class Caller:
 
 @dataclass(slots=True)
 class Command:
-    """A command that runs or has ended.
+    """A running or finished command.
 
-    line:   the command line, as a user would type it.
-    status: its exit status, or None while it runs.
-    about:  what the page needs to show the result, such as the address to return to.
-    again:  the order that can be repeated if its outcome is unknown. It has an operation id, so the change is made at
-            most once.
-    asked:  an earlier attempt with the same operation id ended with an unknown outcome.
-    session: the name of the session that has started it.
+    line:    the command line, as a user would type it.
+    status:  the exit status, or None while the command runs.
+    about:   what the page needs to show the result, such as the URL to return to.
+    again:   the worker request to repeat if the outcome is unknown. It has an operation id, so the change is made at
+             most once.
+    asked:   True if an earlier attempt with the same operation id ended with an unknown outcome.
+    session: the name of the session that started the command.
     """
 
     user: str
@@ -87,7 +87,7 @@ class Command:
 
     @property
     def may_have_happened(self) -> bool:
-        """True if the command has ended without a proof that its change was made or refused."""
+        """True if the command has ended, but it is unknown whether its change was made."""
         return self.status == _UNKNOWN or (self.asked and self.status in _NOT_ASKED)
 
     def receive(self, line: bytes) -> None:
@@ -130,7 +130,7 @@ class Commands:
         return command
 
     def find_last(self, ident: str, ticket: str) -> Command | None:
-        """Return a recent command that was started in the session of this ticket, which need not be valid any more."""
+        """Return a recent command if it was started in this ticket's session, or None. The ticket may have expired."""
         command = self._kept.get(ident)
         if command is None or command.session != _session_of(ticket) or time.time() > command.started + LAST_SHOWN:
             return None
@@ -192,7 +192,7 @@ class Commands:
     async def _run(
         self, command: Command, caller: Caller, order: Order, timeout: float | None, last: float = 0.0
     ) -> None:
-        """Run a command. last: seconds for which it can still finish its change if this call is cancelled."""
+        """Run a command. last: the grace period in seconds before the worker is killed on cancellation or timeout."""
         environment = {
             **module_environment(),
             "CLUSTERD_SOCKET": self._path,
@@ -232,7 +232,7 @@ class Commands:
             await self._notify()
 
     async def _exchange(self, process: asyncio.subprocess.Process, command: Command, order: Order) -> None:
-        """Send the order, and store the messages as they arrive."""
+        """Send the request to the worker process, and store the worker's messages as they arrive."""
         assert process.stdin is not None and process.stdout is not None
         with contextlib.suppress(ConnectionError):
             process.stdin.write(order.encode())
@@ -246,12 +246,12 @@ class Commands:
 
 
 def _session_of(credential: str) -> str:
-    """Return the name of a ticket's session. An API token stands for itself."""
+    """Return the name of a ticket's session. Return an API token unchanged."""
     ticket = Ticket.parse(credential)
     return credential if ticket is None else ticket.session_name
 
 
 def _check_values(order: Order) -> None:
-    """Raise UsageError for values that no command line can have."""
+    """Raise UsageError if a value contains a NUL character, which a command line cannot contain."""
     if any("\0" in text for text in (*order.values.values(), *order.words)):
         raise UsageError("NUL characters are not allowed")

@@ -1,4 +1,4 @@
-"""Compares two versions of a file for a page. The time for this is limited, whatever the files contain."""
+"""Compares two versions of a file for display. The running time is bounded, whatever the files contain."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _CONTEXT = 3
 
 
 class DiffLine(NamedTuple):
-    """A line of a comparison. kind: added, removed, plain, or place for the line numbers before each part."""
+    """A line of a diff. kind: `added`, `removed`, `plain`, or `place` for a hunk header with line numbers."""
 
     kind: str
     text: str
 
 
 def compare(before: bytes, after: bytes) -> tuple[DiffLine, ...]:
-    """Return the differing lines with their surroundings, or a single line if a version is not a text file."""
+    """Return the differing lines with context, or a one-line notice if either version is not text."""
     try:
         old, new = (_lines(data.decode()) for data in (before, after))
     except UnicodeDecodeError:

@@ -1,7 +1,7 @@
 """Accepts connections on the web port. Starts TLS, or redirects a client that sends plain HTTP.
 
-A plain request never reaches the application. It costs at most MAX_HEAD bytes, one short response and the time of a
-handshake, and its connection counts toward the limits like any other.
+A plain HTTP request never reaches the application. At most MAX_HEAD bytes are read within the handshake timeout, and
+one short response is sent. The connection counts toward the limits like any other.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Entrance:
                 task.add_done_callback(self._starting.discard)
 
     async def _start(self, connection: socket.socket, address: str) -> None:
-        """Pass a connection on to its protocol, or answer and close it."""
+        """Hand a connection to its protocol. If the client sends plain HTTP instead of TLS, answer and close it."""
         with contextlib.suppress(OSError), contextlib.ExitStack() as owned:  # includes timeouts and errors of TLS
             owned.enter_context(connection).setblocking(False)
             context = self._context_for(address)
@@ -117,7 +117,7 @@ class Entrance:
 
 
 def answer_plain_request(head: bytes, local: str, is_own_name: Callable[[str], bool]) -> bytes:
-    """Return the response to the beginning of a request without TLS. A redirect always leads to this node.
+    """Return the response to a plain HTTP request, given its first bytes. A redirect always points to this node.
 
     Only requests for pages are redirected. A program that sends a secret without TLS must fail, so that it is noticed.
 

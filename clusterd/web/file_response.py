@@ -1,4 +1,4 @@
-"""Sends the content of files, in little memory for each connection, however slowly the client reads."""
+"""Sends file content with little memory per connection, however slowly the client reads."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PIECE_BYTES = 64 * 1024
 
 
 def file_response(data: bytes, headers: Mapping[str, str]) -> StreamingResponse:
-    """Return a file as it is. Browsers store it and never show it, because it could contain a page or a script."""
+    """Return a file as a download. Browsers must never display it, because it could contain HTML or a script."""
     return StreamingResponse(_pieces(data), media_type=BINARY, headers={**headers, "content-length": str(len(data))})
 
 

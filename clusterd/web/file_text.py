@@ -32,6 +32,6 @@ def ending_of(text: str) -> str | None:
 
 
 def data_of(text: str, ending: str) -> bytes:
-    """Return the content of a file with this text, which a browser has sent. ending: a key in ENDINGS."""
+    """Convert text from a browser's form to file content. ending: the file's line ending, as a key in ENDINGS."""
     plain = text.replace("\r\n", "\n").replace("\r", "\n")
     return plain.replace("\n", ENDINGS.get(ending, "\n")).encode("utf-8", "replace")

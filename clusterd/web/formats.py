@@ -15,7 +15,7 @@ _NO_BREAK, _CLOCK = "\N{NO-BREAK SPACE}", "%H:%M:%S"
 
 
 def with_unit(number: str, unit: str) -> str:
-    """Return a number with its unit. Both stay on the same line."""
+    """Join a number and its unit with a non-breaking space."""
     return f"{number}{_NO_BREAK}{unit}"
 
 
@@ -25,7 +25,7 @@ def plain_time(then: float, dated: bool = True) -> str:
 
 
 def clock_time(then: float | None, dated: bool = True) -> Markup:
-    """Return a time with its date if it is not today. The exact time appears when the mouse points to it.
+    """Return a time as HTML, with the date if it is not today. A tooltip shows the exact time.
 
     dated: False if a heading already shows the date.
     """

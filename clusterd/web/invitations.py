@@ -36,15 +36,15 @@ class Invitation:
 
     @property
     def command(self) -> str:
-        """The command that adds the host on which it is pasted.
+        """The command to paste on a new host so that it joins the cluster.
 
-        `echo` is part of the shell, so the token does not appear in the list of processes.
+        `echo` is a shell builtin, so the token does not appear in the process list.
         """
         return f"echo {self.token} | clusterctl join {self.address} --token-file -"
 
 
 class Invitations:
-    """Finds the invitations of each user."""
+    """Stores invitations, and returns each one only to the user who created it."""
 
     def __init__(self) -> None:
         self._kept: dict[str, Invitation] = {}

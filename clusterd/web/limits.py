@@ -1,10 +1,10 @@
 """Limits the number and duration of connections, so that no host can keep others from joining.
 
-A connection ends after one request, which must arrive in time. At the limit, a new connection is not refused, but
-replaces an old one: the oldest from the address with the most connections, in the network with the most. Connections of
-hosts and users that have sent a valid secret are replaced last.
+A connection ends after one request, which must arrive in time. At the limit, a new connection replaces an old one
+instead of being refused. The server picks the network with the most connections, then the busiest address in it, and
+closes that address's oldest connection. Hosts and users that have sent a valid secret lose their connections last.
 
-A connection from a listed reverse proxy counts for the proxy's client as soon as its request has named that.
+A connection from a trusted reverse proxy is attributed to the proxy's client once the request has named that client.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class LimitedSocket(socket.socket):
         self._admitted: dict[str, float] = {}  # address -> end of its priority
 
     def admit(self, address: str) -> None:
-        """Replace this host's connections last, because it has sent a valid secret."""
+        """Record that a host has sent a valid secret, so that its connections are the last to be closed at a limit."""
         now = time.monotonic()
         self._admitted = {one: until for one, until in self._admitted.items() if until > now}
         self._admitted[canonical_address(address)] = now + ADMITTED
@@ -78,13 +78,13 @@ class LimitedSocket(socket.socket):
         return made, address
 
     def count_for_client(self, proxy: tuple[str, int], client: str) -> None:
-        """Count the connection from this address and port of a proxy as one from the client's address."""
+        """Attribute a proxy's connection to the address of its client. proxy: the proxy's address and port."""
         connection = self._proxied.pop(proxy, None)
         if connection is not None and self._origins.pop(connection, None) is not None:
             self._count(connection, Origin.parse(client), MAX_PER_ADDRESS)
 
     def _count(self, connection: socket.socket, origin: Origin, most: int) -> None:
-        """Add a connection, and make room for it. most: the limit for its address."""
+        """Register a connection, closing another one if a limit is reached. most: the limit for its address."""
         others = {one: other for one, other in self._origins.items() if _is_open(one)}
         same = {one: other for one, other in others.items() if other.counted == origin.counted}
         if len(same) >= most:
@@ -94,7 +94,7 @@ class LimitedSocket(socket.socket):
         self._origins[connection] = origin
 
     def _close_one(self, connections: dict[socket.socket, Origin]) -> None:
-        """Close the oldest connection from the address with the most connections, in the network with the most."""
+        """Close the oldest connection of the busiest address in the busiest network."""
         now = time.monotonic()
         strangers = {
             one: origin for one, origin in connections.items() if self._admitted.get(origin.address, 0.0) <= now

@@ -23,7 +23,7 @@ Targets = tuple[tuple[str, str], ...]
 
 
 class NetworkQuality(NamedTuple):
-    """The measured quality of a network, from its worst path.
+    """The measured quality of a network, which is that of its worst path.
 
     silent: names of the hosts that have not answered.
     """

@@ -17,9 +17,9 @@ from transport.errors import BadArgument
 
 
 def predict_losses(status: Status) -> dict[int, bool]:
-    """Return online node -> whether the other nodes go on writing without it.
+    """Return, for each online node, whether the other nodes could still write without it.
 
-    The result is empty if they cannot write now, or if the daemon is too old to predict that.
+    The result is empty if the cluster cannot write now, or if the daemon is too old to make this prediction.
     """
     if "may_fail" not in status or status["tolerance"]["obstacle"] == "no_writes" or not is_in_cluster(status):
         return {}
@@ -29,8 +29,8 @@ def predict_losses(status: Status) -> dict[int, bool]:
 async def predict_removal(cluster: AsyncClient, status: Status, removed: int) -> str:
     """Return the verdict that the cluster will have without a node, or "" if it cannot be predicted.
 
-    Only the votes are known in advance. So the result is "" if a store limits the failures now, and for clusters with
-    an arbiter, whose votes change with the number of nodes.
+    Only the votes are known in advance. The result is therefore "" if a node's store currently limits fault tolerance.
+    It is also "" with an arbiter, because the arbiter's votes depend on the number of nodes.
     """
     draft = ConfigDraft((await cluster.config_text())["text"].encode())
     try:

@@ -1,4 +1,4 @@
-"""Combines the link reports of all nodes: which paths are down or slow, and nodes against nodes for each link."""
+"""Combines the link reports of all nodes into a list of down or slow paths and a node-by-node matrix for each link."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def _fault(row: ReportedLink, usual: float) -> str:
 def table_of(network: NetworkMap, status: Status, link: int) -> list[dict[str, Any]]:
     """Return a row for each node with its paths to all nodes on one link.
 
-    Each cell has a text, and True for a fault.
+    Each cell is a pair: its text, and True if the path is faulty.
     """
     figures = len(status["nodes"]) <= MAX_FIGURES
 

@@ -1,4 +1,4 @@
-"""Takes the client's address from the header X-Forwarded-For, if a reverse proxy that root has listed sends it."""
+"""Takes the client's address from the X-Forwarded-For header, if the request comes from a trusted reverse proxy."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _MAX_HOPS = 8
 
 
 class Proxies:
-    """The reverse proxies whose forwarded addresses are believed."""
+    """The reverse proxies whose X-Forwarded-For headers are trusted."""
 
     def __init__(self, text: str = "") -> None:
         """Parse addresses and networks, separated by commas or spaces. Raises ValueError."""

@@ -1,8 +1,8 @@
 """Renders pages from templates, and sends only their changed parts to browsers that already show them.
 
-A template wraps everything that can change in parts: `{% call part("nodes") %} ... {% endcall %}`. A page that is open
-requests itself again after each change in the cluster, and lists the digests of the parts that it shows in the header
-X-Parts. The response then contains only the parts that differ. Everything that a user may be typing into stays outside.
+A template wraps everything that can change in parts: `{% call part("nodes") %} ... {% endcall %}`. An open page
+requests itself again after each change in the cluster. Its X-Parts header lists the digests of the parts that it shows,
+and the response contains only the parts that differ. Input fields must stay outside of parts.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ _HEADERS = {"cache-control": "no-store", "vary": "x-parts"}
 
 
 def make_environment(*folders: Path) -> jinja2.Environment:
-    """Return the templates in some folders, as they are now.
+    """Return a Jinja environment with a snapshot of the templates in `folders`.
 
-    An update of the package replaces them, but this process runs until its node may restart, which can be much later.
+    A package upgrade replaces the files, but this process may keep running the old code until its node can restart.
     """
     texts = {file.name: file.read_text(encoding="utf-8") for folder in folders for file in folder.iterdir()}
     environment = jinja2.Environment(

@@ -1,4 +1,4 @@
-"""Notices the end of a user's session or API token, for streams and terminals that have no connection to the daemon."""
+"""Detects the end of a session or API token, for streams and terminals that have no connection to the daemon."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def wait_until_revoked(path: str, credential: str, permission: str, timeou
 
 
 async def _renew(path: str, credential: str) -> str:
-    """Return a new ticket for one that has reached half its lifetime, and otherwise the same credential."""
+    """Renew a session ticket that has reached half its lifetime. Return any other credential unchanged."""
     ticket = Ticket.parse(credential)
     if ticket is not None and time.time() - ticket.issued > LIFETIME / 2:
         with contextlib.suppress(ClientError):

@@ -2,7 +2,7 @@
 
 A page shows a version of a file together with its revision. `save` writes the user's version only if the file still has
 this revision. Otherwise, and after every other failure, the page shows the user's version again, so nothing is lost.
-templates/saving.html contains the macros for this.
+templates/saving.html contains the macros for such pages.
 
     attempt = await save(cluster, Draft("datacenter.cfg", revision, data))
     if attempt.saved:
@@ -39,12 +39,12 @@ class Draft:
 class Attempt:
     """The result of an attempt to save a draft.
 
-    saved:      the file has the content of the draft, now with the draft's revision.
-    draft:      for the next attempt. After a conflict, it has the revision of the other version, which it would
-                replace.
+    saved:      True if the file now has the draft's content. `draft.revision` is then the file's new revision.
+    draft:      the draft for the next attempt. After a conflict, it has the other version's revision, so saving it
+                would replace that version.
     error:      why the draft was not saved.
-    theirs:     after a conflict: the content that somebody else has written; None if they have removed the file.
-    difference: after a conflict: the lines that the draft would change in their version.
+    theirs:     after a conflict, the content that somebody else has written; None if they have removed the file.
+    difference: after a conflict, the lines that the draft would change in the other version.
     """
 
     saved: bool

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Section(NamedTuple):
-    """Some pages with an entry in the navigation.
+    """A group of pages with one entry in the navigation menu.
 
     templates: a directory whose templates can extend and import those of clusterd.
     pages:     the path of a route -> its template and the function that loads its variables. The entry leads to the

@@ -15,9 +15,9 @@ from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 class Setting(NamedTuple):
     """A key of corosync.conf.
 
-    name:    what it determines, in a few words.
-    about:   its effect.
-    read:    returns its present value, as written in the file.
+    name:    a short, readable name.
+    about:   an explanation of the setting's effect.
+    read:    returns the current value, in the file's notation.
     unit:    the unit of a number.
     choices: value -> its meaning. Other values are not possible.
     """

@@ -1,7 +1,8 @@
-"""Loads the web service's certificates from the daemon, and chooses one for each client. They are kept only in memory.
+"""Loads the web service's certificates from the daemon, keeps them only in memory, and chooses one for each client.
 
-A client that asks for a name in the node's own certificate gets that one. All others get the certificate from the
-cluster's authority. Joining hosts and other nodes ask for no name, so they never depend on the own certificate.
+A node may have a custom certificate from its administrator, called its "own" certificate. A client gets that one if it
+requests one of its names (SNI). All other clients get the certificate from the cluster's authority. Joining hosts and
+other nodes request no name, so they never depend on the custom certificate.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from clusterd.host.tls import load_certificate, server_context
 
 
 def report_unraisable(failure: sys.UnraisableHookArgs) -> None:
-    """Replace `sys.unraisablehook`, to which the ssl module reports each client that asks for a non-ASCII name."""
+    """Act as `sys.unraisablehook`, but ignore the error that ssl reports when a client requests a non-ASCII name."""
     if failure.exc_type is not UnicodeDecodeError:
         sys.__unraisablehook__(failure)
 
@@ -51,7 +52,7 @@ class Identity:
         self._own: OwnCertificate | None = None
 
     def is_own_name(self, host: str) -> bool:
-        """Return True if this host name is in one of the certificates, or is one of the other names."""
+        """Return True if one of the node's certificates or `other_names` covers this host name."""
         return covers(self._names, host) or covers(self._other_names, host) or self._is_in_own_certificate(host)
 
     def context_for(self, address: str) -> ssl.SSLContext:
@@ -91,7 +92,7 @@ class Identity:
         return True
 
     async def _load_own(self, chain: str | None, key: str) -> bool:
-        """Load the own certificate, or drop it if `chain` is None. Return True if it has changed."""
+        """Load the node's custom certificate, or drop it if `chain` is None. Return True if it has changed."""
         before = self._own
         if chain is None:
             self._own, self._own_files, self.own_problem = None, ("", ""), ""

@@ -1,4 +1,4 @@
-"""Reads paths of the replicated tree from addresses such as `/files/nodes/hp1`, and refuses those of private files."""
+"""Extracts paths in the replicated tree from URLs such as `/files/nodes/hp1`, and refuses paths of private files."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def is_secret(path: str) -> bool:
 
 
 def tree_path(request: Request) -> str:
-    """Return the path in an address in its normal form. Raises UsageError, and Denied for private files."""
+    """Return the normalized tree path from the request's URL. Raises UsageError, and Denied for private files."""
     return normal_path(request.path_params.get("path", ""))
 
 
 def normal_path(path: str) -> str:
-    """Return a path as the daemon reads it. Raises UsageError, and Denied for private files."""
+    """Normalize a path in the same way as the daemon. Raises UsageError, and Denied for private files."""
     try:
         path = normalize(path)
     except ValueError as error:

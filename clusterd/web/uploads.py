@@ -22,14 +22,14 @@ _FILE_NAME = re.compile(rb'filename="([^"\r\n]*)"')
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """The fields of a form. files: field -> the chosen file's name, without its directory, and content."""
+    """The fields of a form. files: field -> (the uploaded file's name without its directory, its content)."""
 
     fields: dict[str, str] = field(repr=False)
     files: dict[str, tuple[str, bytes]] = field(repr=False)
 
 
 def body_limit(file_bytes: int) -> int:
-    """Return the maximum size of a form with a file of this size, which may consist of empty lines or be in base64."""
+    """Return the size limit for a form with a file of this size. CR LF or base64 can make the file twice as large."""
     return 2 * min(file_bytes, MAX_FILE) + MAX_BODY
 
 

@@ -1,7 +1,8 @@
-"""The arbiter: casts the votes of the quorum devices of any number of clusters (docs/internals/arbiter-protocol.md).
+"""Implements the arbiter, which casts the quorum device's votes for any number of clusters.
 
-It is a core like all others (transport/core.py). Its process passes in bytes, certificates and the time, and processes
-all events after each call. Nothing that a client sends makes it raise, and each client costs bounded memory and time.
+The protocol is described in docs/internals/arbiter-protocol.md. This is a core as described in transport/core.py. The
+caller passes in bytes, certificates and the time, and processes all events after each call. Nothing that a client sends
+can make a method raise, and each client costs bounded memory and time.
 """
 
 from __future__ import annotations
@@ -23,13 +24,15 @@ MAX_CONNECTIONS = 2000
 
 
 class Arbiter:
-    """Tracks the connections and passes their input to them."""
+    """Tracks the client connections and dispatches input to the session of each."""
 
     __slots__ = ("_clusters", "_disk", "_due", "_events", "_log", "_sessions")
 
     def __init__(self, records: Mapping[str, bytes], now: float, log: Log, restarted: bool = True) -> None:
-        """records:   the content of the record files, by cluster.
-        restarted: an earlier process may have voted, and nodes may still count these votes.
+        """Create the arbiter from its stored records.
+
+        records:   the content of the record files, by cluster.
+        restarted: True if an earlier arbiter process may have cast votes that nodes still count.
         """
         self._events: deque[Event] = deque()
         self._log = RateLimitedLog(log)
@@ -39,7 +42,7 @@ class Arbiter:
         self._due = self._disk.next_timeout()  # none is earlier, so most messages need not look at all connections
 
     def on_connected(self, client: int, address: str, now: float) -> None:
-        """client: a number that no open connection has."""
+        """Register a new connection. `client` is a number that no other open connection uses."""
         self.on_disconnected(client, now)  # otherwise, a reused number would leave its node in the cluster
         if len(self._sessions) >= MAX_CONNECTIONS:
             self._events.append(Close(client, "too many connections"))
@@ -48,7 +51,7 @@ class Arbiter:
         self._after(session)
 
     def receive(self, client: int, data: bytes, now: float) -> None:
-        """Process bytes of the stream, in any split: first those in clear, then those from TLS."""
+        """Process a chunk of a client's stream: plain text before TLS starts, and decrypted data afterwards."""
         self._advance(now)
         session = self._sessions.get(client)
         if session is not None:
@@ -56,10 +59,10 @@ class Arbiter:
             self._after(session)
 
     def on_secured(self, client: int, cluster: str, now: float, alias: str = "") -> None:
-        """TLS has been established.
+        """Handle a completed TLS handshake.
 
         cluster: the name in the client's certificate, or "" if it has none.
-        alias:   the name under which the node gets its votes and its record instead.
+        alias:   if not empty, the cluster name to use instead for the node's votes and record.
         """
         self._advance(now)
         session = self._sessions.get(client)
@@ -74,7 +77,7 @@ class Arbiter:
             self._after(session)
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> None:
-        """Handle the end of a write: of a record, or a probe. error: None if the data is on disk."""
+        """Handle a completed write of a record or a disk probe. `error` is None if the data is on disk."""
         self._advance(now)
         self._clusters.on_saved(receipt, error, now)
         self._find_next_deadline()
@@ -86,7 +89,7 @@ class Arbiter:
             session.answer_enrollment(reply)
 
     def rename(self, alias: str, cluster: str, now: float) -> None:
-        """Let the nodes that use an alias continue as this cluster, whose own connections are being closed."""
+        """Move the nodes that use `alias` to the name `cluster`. The caller closes that cluster's old connections."""
         self._advance(now)
         for session in self._sessions.values():
             if session.alias == alias:
@@ -95,7 +98,7 @@ class Arbiter:
         self._find_next_deadline()
 
     def restart(self, cluster: str, now: float) -> None:
-        """Prepare for another cluster with this name, whose nodes would otherwise prolong the last vote forever."""
+        """Prepare for another cluster to take over this name, so that its nodes cannot renew the old vote."""
         self._clusters.restart(cluster, now)
 
     def forget(self, cluster: str) -> None:
@@ -106,7 +109,7 @@ class Arbiter:
         return self._events.popleft() if self._events else None
 
     def next_timeout(self) -> float | None:
-        """Return a time before which no deadline passes. It may be too early, because messages postpone deadlines."""
+        """Return the time of the next deadline, or None. It may be too early, because messages postpone deadlines."""
         return None if self._due == math.inf else self._due
 
     def handle_timeout(self, now: float) -> None:
@@ -116,10 +119,10 @@ class Arbiter:
         return ArbiterStatus(len(self._sessions), self._clusters.status(), self._disk.error)
 
     def _advance(self, now: float) -> None:
-        """Process the deadlines that have passed, before any other input.
+        """Process expired deadlines. This must happen before any other input is processed.
 
-        After a pause of this process, the messages that arrived meanwhile prove nothing: their senders have stopped
-        counting their votes.
+        If this process was paused, messages that arrived during the pause must not keep their sessions alive. Their
+        senders have already stopped counting the arbiter's vote.
         """
         self._log.now = now
         if now < self._due:
@@ -131,7 +134,7 @@ class Arbiter:
         self._find_next_deadline()
 
     def _after(self, session: ClientSession) -> None:
-        """Note the deadlines that this session's input may have changed, and forget the session if it has ended."""
+        """Update the next deadline after input for `session`, and remove the session if it has ended."""
         self._due = min(self._due, session.next_timeout(), self._disk.next_timeout())
         if not session.is_open:
             del self._sessions[session.client]

@@ -1,14 +1,16 @@
 """Connects a node to its arbiter: greeting, TLS, introduction, then reports and votes until the connection is lost.
 
-The client never gives up: after each failure it waits a little longer, and a new ring ends the wait.
+The client retries forever and waits a little longer after each failure. A new ring ends the wait.
 
-A vote counts for one ring and for a limited time (heartbeat.py). On a new ring it ends at once, and the arbiter must
-vote again. A witness also learns which members have the newest writes. It votes for others only after a vote has
-expired, so the vote survives a short disconnection. An arbiter that does not support this extension is a
-corosync-qnetd: it gets only what a real corosync-qdevice sends, and its vote ends with the connection.
+A vote is valid for one ring and for a limited time (heartbeat.py). When a new ring forms, the vote ends at once, and
+the arbiter must vote again.
 
-A witness takes a report for proof that the members are together. So it gets a ring only while this node has a lease on
-it: after a pause, the others may have left the ring and gone on writing.
+An arbiter with the witness extension (a *witness*) also learns which members have the newest writes. It votes for other
+nodes only after its previous vote has expired, so a vote survives a short disconnection. An arbiter without the
+extension is a corosync-qnetd. It receives only what corosync-qdevice would send, and its vote ends with the connection.
+
+A witness treats a membership report as proof that the members are still together. This node therefore reports a ring
+only while its lease on that ring is valid. After a pause, the other members may have left the ring and kept writing.
 """
 
 from __future__ import annotations
@@ -106,7 +108,7 @@ class Ballot:
     """The arbiter's vote for the current ring.
 
     pending: the arbiter has not answered yet.
-    until:   the fixed end of the vote, if the arbiter is reconsidering it or the connection was lost.
+    until:   when the vote expires, if the arbiter is reconsidering it or the connection was lost; otherwise infinity.
     """
 
     cast: bool = False
@@ -117,12 +119,12 @@ class Ballot:
 
 @dataclass(frozen=True, slots=True)
 class ClientStatus:
-    """The connection, for status output.
+    """The state of the connection to the arbiter, for status output.
 
-    state:  "connected", "connecting", or "refused" (the arbiter answers but does not accept this node).
-    since:  the time of the last change of the state.
-    reason: why there is no connection; "" if there is one.
-    heuristics: whether the last run passed; None if there was none.
+    state:      "connected", "connecting", or "refused" (the arbiter answers but does not accept this node).
+    since:      when the state last changed.
+    reason:     why there is no connection; "" if there is one.
+    heuristics: whether the heuristics commands passed in their last run; None if they have not run.
     """
 
     state: Literal["connected", "connecting", "refused"]
@@ -149,8 +151,8 @@ class DeviceClient:
     ) -> None:
         """Create the client. It connects once the first ring has formed.
 
-        hold:      the seconds after which all members of the ring know that this node's vote has ended.
-        has_lease: returns True if, at this time, no member can have left the current ring unnoticed.
+        hold:      the seconds that all ring members may need to learn that the arbiter's vote at this node has ended.
+        has_lease: returns True if, at the given time, no member can have left the current ring unnoticed.
         """
         self.me = me
         self.options = options
@@ -214,7 +216,7 @@ class DeviceClient:
             self._lose(reason, now)
 
     def on_rejected(self, reason: str, now: float) -> None:
-        """Handle an attempt that fails until the arbiter is set up again. reason: a clause without a period."""
+        """Handle a failure that will recur until the arbiter is set up again. reason: a clause without a period."""
         if not isinstance(self._phase, Pause):
             self._lose(reason, now, "refused")
 
@@ -269,7 +271,7 @@ class DeviceClient:
         self._report(now)
 
     def set_quorum(self, quorate: bool, members: Sequence[NodeId], configured: Sequence[NodeId], now: float) -> None:
-        """Set votequorum's verdict."""
+        """Set whether this node is quorate, along with the current members and the configured nodes."""
         if self._quorate and not quorate:
             self._hurry(now)
         self._quorate = quorate
@@ -298,7 +300,7 @@ class DeviceClient:
         self._report(now)
 
     def on_lease(self, now: float) -> bool:
-        """Handle an answer of a member, which may have renewed the lease. Return True if there are new events."""
+        """Send any report that was waiting for the lease to be renewed. Return True if events are waiting."""
         if self._reports.awaits_lease:
             self._report(now)
         return bool(self.events)
@@ -430,7 +432,7 @@ class DeviceClient:
     def _on_vote(self, session: Established, vote: Vote, ring: RingId) -> bool:
         """Apply a vote, and return True if the arbiter refuses this ring.
 
-        A vote for another ring than the current one, or from before its list of members, is ignored.
+        The vote is ignored if it is for another ring, or if this node has not yet reported the current ring's members.
         """
         if self._reports.sent_ring != self._ring or ring[:2] != self._ring[:2]:
             return False
@@ -483,7 +485,7 @@ class DeviceClient:
             self.events.append(RunHeuristics(timeout))
 
     def _publish(self, now: float, broken: bool = False) -> None:
-        """Report the vote if it has changed. broken: the arbiter may have voted for other nodes."""
+        """Emit VoteChanged if the vote has changed. broken: the arbiter may have voted for other nodes."""
         session, ballot = self._phase if isinstance(self._phase, Established) else None, self._ballot
         cast = ballot.cast and now < self._vote_until
         vote = VoteChanged(
@@ -516,7 +518,7 @@ class DeviceClient:
         self._lose(reason, now, state)
 
     def _lose(self, reason: str, now: float, state: Literal["connecting", "refused"] = "connecting") -> None:
-        """Handle the end of a connection or attempt, and wait for the next one."""
+        """Handle a lost connection or a failed attempt, and schedule the next attempt."""
         was_connected = isinstance(self._phase, Established)
         self._ballot = replace(self._ballot, until=self._vote_until) if self._ballot.witness else Ballot(pending=True)
         longest = min(FIRST_PAUSE * 2**self._failures, LONGEST_PAUSE if self._quorate else LONGEST_IF_NEEDED)

@@ -30,7 +30,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Disconnect:
-    """Close the connection, or stop connecting. Earlier data may still be sent. Report nothing more about it."""
+    """Close the connection, or abort the attempt. Queued data may still be sent. Do not report back to the client."""
 
     reason: str
 
@@ -47,15 +47,15 @@ class RunHeuristics:
 
 @dataclass(frozen=True, slots=True)
 class VoteChanged:
-    """The arbiter's vote at this node, or the time until which it counts, has changed.
+    """The arbiter's vote at this node, or its expiry time, has changed.
 
     cast:        the arbiter votes for `ring_id`.
     valid_until: when the vote expires unless it is renewed.
     connected:   the connection to the arbiter is up. A witness's vote may outlast the connection.
     pending:     the arbiter has not answered for this ring yet, but probably will.
     witness:     the arbiter supports the witness extension, so its vote counts for the whole ring.
-    broken:      the arbiter has refused this node, or the connection was lost. It may vote for others from now on.
-    answer:      the witness's explanation; None if it has not explained anything yet.
+    broken:      the arbiter has refused this node, or the connection was lost. The arbiter may now vote for others.
+    answer:      the witness's explanation of its vote; None if it has not sent one yet.
     """
 
     ring_id: RingId = NO_RING

@@ -23,7 +23,7 @@ A million take about 0.1 s. A ring of 64 nodes needs less than half of the maxim
 
 @dataclass(frozen=True, slots=True)
 class RingReport:
-    """A node's report of its ring. stores, confirmation: only from nodes that support the witness extension."""
+    """A node's report of its ring. Only nodes with the witness extension send `stores` and `confirmation`."""
 
     seq: int
     ring: RingId
@@ -35,19 +35,19 @@ class RingReport:
 
 @dataclass(slots=True)
 class Member:
-    """A connected node.
+    """A node that is connected to the arbiter.
 
-    client:       the number of its connection.
-    ring:         the last ring that it has reported.
-    config:       the configured nodes; empty until it has reported them.
-    members:      the nodes of its ring; empty until it has reported them.
-    heartbeat:    in seconds.
-    keep_active:  in a tie, it prefers the part that already has the vote.
+    client:       the number of the node's connection.
+    ring:         the last ring that the node has reported.
+    config:       the configured nodes; empty until the node has reported them.
+    members:      the members of its ring; empty until the node has reported them.
+    heartbeat:    the heartbeat interval in seconds.
+    keep_active:  in a tie, the node prefers the partition that already has the vote.
     seq:          the number of the last VOTE_INFO.
-    vote, since:  the last ACK or NACK, and when it replaced a different one.
-    voted_ring:   the ring that a witness's last vote was about.
-    released:     it does not count a vote until it reports a ring again.
-    answer:       the witness's explanation of that vote, or of the delay.
+    vote, since:  the last ACK or NACK, and when the vote last changed.
+    voted_ring:   with the witness extension, the ring to which the last vote applies.
+    released:     the node has given up the vote, and counts none until it reports a ring again.
+    answer:       with the witness extension, the explanation of the last vote or of its delay.
     """
 
     client: int
@@ -116,15 +116,15 @@ class Cluster:
         self.send(member, Message(MessageKind.VOTE_INFO, seq=member.seq, vote=vote, ring=member.ring, answer=answer))
 
     def score(self, nodes: tuple[NodeId, ...]) -> tuple[int, int]:
-        """Return the score of a part and its number of connected nodes.
+        """Return the score of the partition `nodes` and its number of connected nodes.
 
-        Each connected node counts 1, or 2 if its heuristics passed, or 0 if they failed.
+        Each connected node scores 2 if its heuristics passed, 0 if they failed, and 1 if it has none.
         """
         present = [self.members[node] for node in nodes if node in self.members]
         return sum(1 if each.heuristics is None else 2 * each.heuristics for each in present), len(present)
 
     def preferred(self, nodes: tuple[NodeId, ...]) -> NodeId:
-        """Return the node that wins a tie. nodes: not empty; the lowest or highest of them may be preferred."""
+        """Return the node that wins a tie: the configured one, or the lowest or highest of `nodes` (not empty)."""
         if self.tie_breaker.mode == TieMode.NODE:
             return self.tie_breaker.node
         return min(nodes) if self.tie_breaker.mode == TieMode.LOWEST else max(nodes)

@@ -32,10 +32,10 @@ RULES: dict[Algorithm, type[VotingRule]] = {
 
 
 class Clusters:
-    """All clusters by name.
+    """Tracks all clusters of the arbiter by name.
 
-    A cluster of corosync nodes exists while any of them is connected. The rule of a cluster with witnessed votes stays,
-    because it remembers who had the vote.
+    A cluster of corosync nodes exists only while one of its nodes is connected. A cluster that uses the witness
+    extension is kept after its last node disconnects, because its voting rule records which nodes had the vote.
     """
 
     __slots__ = ("_disk", "_events", "_log", "_rules", "_started_at", "_witnessed")
@@ -43,7 +43,10 @@ class Clusters:
     def __init__(
         self, records: Mapping[str, bytes], started_at: float | None, disk: Disk, events: deque[Event], log: Log
     ) -> None:
-        """started_at: the time of the restart, or None if no earlier process can have voted."""
+        """Load the stored record of each cluster.
+
+        started_at: when the arbiter restarted, or None if no earlier process can have voted.
+        """
         self._events = events
         self._log = log
         self._started_at = started_at
@@ -90,13 +93,13 @@ class Clusters:
         self._witnessed.pop(name, None)
 
     def restart(self, name: str, now: float) -> None:
-        """Keep only a cluster's record, and wait for its last vote to end, as after a restart."""
+        """Discard a cluster's state except for its record, and wait for its last vote to expire."""
         if (old := self._witnessed.get(name)) is not None:
             log = RateLimitedLog(self._log)
             self._witnessed[name] = WitnessedVotes(Cluster(name, self._events), old.file, now, log)
 
     def rename(self, alias: str, name: str, now: float) -> None:
-        """Let the cluster `alias` replace the cluster `name`. It keeps its votes, and begins without a record."""
+        """Replace the cluster `name` with the cluster `alias`, which keeps its votes but starts a new record."""
         rule, witnessed = self._rules.pop(alias, None), self._witnessed.pop(alias, None)
         if rule is None:
             return

@@ -1,11 +1,11 @@
 """Reads and writes the cluster's credentials for its arbiter: the file priv/qdevice.pem in the tree.
 
-All nodes share one key. The lines before the first PEM block list the nodes that have had it:
+All nodes share one key. The lines before the first PEM block list the nodes that have received the key:
 
     Node: IDENTITY          the public key of a node (`identity` in corosync.conf), in hexadecimal
 
-A node that is removed keeps its copy. So the key is replaced as soon as a listed node is no longer in the cluster. The
-key for a corosync-qnetd has no such lines, because only its administrator can sign a new one.
+A removed node keeps its copy of the key. The key is therefore replaced as soon as a listed node is no longer in the
+cluster. The file for a corosync-qnetd has no such lines, because only that arbiter's administrator can sign a new key.
 """
 
 from __future__ import annotations
@@ -56,9 +56,9 @@ class DeviceCredentials:
 
 
 def with_node(data: bytes, node: bytes) -> bytes:
-    """Return the file's content with a further node that gets the key.
+    """Return the file content `data` with `node` added to the nodes that have received the key.
 
-    A file without nodes stays as it is, because its key cannot be replaced automatically.
+    A file that lists no nodes is returned unchanged, because its key cannot be replaced automatically.
     """
     lines = {match[0] for match in _NODE.finditer(data)}
     line = b"Node: " + node.hex().encode()

@@ -1,7 +1,7 @@
 """Tracks whether the arbiter's disk works.
 
-An undisturbed cluster needs no write, so a failed disk would show only when half of the nodes need the vote. The
-arbiter therefore probes its disk. The result is reported to the nodes; no vote depends on it.
+A healthy cluster causes no writes, so a failed disk would go unnoticed until half of the nodes need the vote. The
+arbiter therefore probes its disk regularly. The result is reported to the nodes; no vote depends on it.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ WRITE_TIMEOUT = 5.0
 
 
 class Disk:
-    """Requests all writes, and judges the disk by the last one.
+    """Requests all of the arbiter's writes, and derives the disk's health from the latest result.
 
-    works: None until the first write has ended.
+    works: whether the disk works; None until the first write has finished.
     error: the reason why the disk does not work, or "".
     """
 
@@ -48,7 +48,7 @@ class Disk:
         return receipt
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> None:
-        """Handle the end of a write. One that succeeds too late does not show that the disk works."""
+        """Handle a completed write. A write that succeeds after its deadline does not mark the disk as working."""
         deadline = self._writes.pop(receipt, None)
         if deadline is None:
             return

@@ -36,7 +36,7 @@ class Close:
 class SaveRecord:
     """Replace the record file of `cluster` with `data`, and pass the result to `Arbiter.on_saved`.
 
-    The file must be on disk before that, because a vote waits for it. Only the newest request of a cluster matters.
+    Report success only once the file is on disk, because a vote depends on it. Only a cluster's newest request matters.
     """
 
     receipt: int
@@ -46,7 +46,7 @@ class SaveRecord:
 
 @dataclass(frozen=True, slots=True)
 class ProbeDisk:
-    """Write a small file in the same way as a record, but apart from them. Pass the result to `Arbiter.on_saved`."""
+    """Test the disk by writing a separate small file like a record. Pass the result to `Arbiter.on_saved`."""
 
     receipt: int
 
@@ -59,8 +59,8 @@ class Enroll:
     authorized: the client has proven with its current certificate that it belongs to this cluster.
     token:      the one-time token, or b"".
     request:    the certificate signing request in DER format, or b"" if no certificate is wanted.
-    stage:      a value of `Stage`, or 0 to enroll in one step or, without a request, to ask for the arbiter's clock.
-    former:     a certificate (PEM) that the arbiter has issued to the cluster of which this one is a copy, or b"".
+    stage:      a value of `Stage`, or 0 to enroll in one step. With 0 and no request, only the clock is queried.
+    former:     for a cluster restored from a backup, the original cluster's certificate (PEM); otherwise b"".
     """
 
     client: int
@@ -77,7 +77,7 @@ class EnrollReply:
     """The answer to a request for a certificate: both certificates in PEM format, or the reason for the refusal.
 
     date:  the Unix time of the arbiter's host in seconds.
-    stage: that of the request. Arbiters that ignore stages send none.
+    stage: the stage of the request. Arbiters that do not support stages omit it.
     """
 
     date: float

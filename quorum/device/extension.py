@@ -1,4 +1,4 @@
-"""Encodes the fields of the witness extension (docs/internals/arbiter-protocol.md). Real corosync peers skip them."""
+"""Encodes the fields of the witness extension (docs/internals/arbiter-protocol.md), which corosync peers ignore."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The algorithm `ffsplit` of corosync-qnetd: one half of an evenly split cluster gets the vote.
+"""Implements corosync-qnetd's algorithm `ffsplit`: one half of an evenly split cluster gets the vote.
 
-A part with more than half of the nodes always wins. Halves are compared by their score, their number of connected
-nodes, the part that had the vote before, and the tie breaker. Two parts never have the vote at the same time: the
-losers are notified first, and the winners only after all losers have answered.
+A partition with more than half of the nodes always wins. Halves are compared by score, then by number of connected
+nodes, then by which one had the vote before, and finally by the tie breaker. Two partitions never have the vote at the
+same time: the losers are notified first, and the winners only after all losers have answered.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from transport.ids import NodeId
 
 
 class Phase(Enum):
-    """UNSTABLE: the reports contradict each other, so later ones must follow."""
+    """The progress of a decision. UNSTABLE means that the nodes' reports conflict, so newer ones must follow."""
 
     IDLE = 0
     UNSTABLE = 1
@@ -29,7 +29,7 @@ _SENT = {Phase.SENDING_NACKS: Vote.NACK, Phase.SENDING_ACKS: Vote.ACK}
 
 
 class EvenSplit(VotingRule):
-    """Runs after every report and every disconnect. Each run sends a vote to all nodes."""
+    """The voting rule for `ffsplit`. It decides again after every report or disconnect, and notifies all nodes."""
 
     __slots__ = ("_owed", "_phase", "_winners")
 
@@ -59,7 +59,7 @@ class EvenSplit(VotingRule):
         self._run(member, now)
 
     def on_vote_received(self, member: Member, seq: int, now: float) -> None:
-        """Send the ACKs once the last loser has answered its NACK. Answers to earlier runs do not count."""
+        """Send the ACKs once all losers have confirmed their NACKs. Ignore answers to earlier decisions."""
         if seq != member.seq or self._owed.get(member.node) != _SENT.get(self._phase):
             return
         self._owed.pop(member.node, None)
@@ -72,7 +72,10 @@ class EvenSplit(VotingRule):
         return self._run(None, now) if member.config and member.members else Vote.ASK_LATER
 
     def _run(self, leaving: Member | None, now: float) -> Vote:
-        """Choose a part and send the votes. leaving: still counts as connected, but gets no vote."""
+        """Choose the winning partition and send the votes.
+
+        leaving: a node that is disconnecting. It still counts as connected, but gets no vote.
+        """
         members = [member for member in self.cluster.members.values() if member is not leaving]
         self._phase = Phase.UNSTABLE
         if not self._is_stable(members):
@@ -107,7 +110,7 @@ class EvenSplit(VotingRule):
         return True
 
     def _choose(self, members: list[Member]) -> tuple[NodeId, ...]:
-        """Return the nodes of the winning part, or () if no part is large enough."""
+        """Return the nodes of the winning partition, or () if no partition is large enough."""
         best: Member | None = None
         for member in members:
             if member.config and self._is_better(member, best):
@@ -115,7 +118,7 @@ class EvenSplit(VotingRule):
         return best.members if best else ()
 
     def _is_better(self, member: Member, best: Member | None) -> bool:
-        """Return True if the member's part should replace the best one so far."""
+        """Return True if the partition of `member` beats the partition of `best`, the best candidate so far."""
         if 2 * len(member.members) != len(member.config):
             return 2 * len(member.members) > len(member.config)
         score = self.cluster.score(member.members)

@@ -64,7 +64,7 @@ class FrameSplitter:
         return frame
 
     def take_rest(self) -> bytes:
-        """Remove and return the bytes behind the last frame. After STARTTLS, they belong to TLS."""
+        """Remove and return the buffered bytes after the last frame. After STARTTLS, these bytes belong to TLS."""
         rest = bytes(self._buffer)
         self._buffer.clear()
         return rest

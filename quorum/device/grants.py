@@ -1,13 +1,14 @@
 """Tracks which nodes may still count the arbiter's vote (rule W6).
 
-A vote is given to a ring, and all its members may count it, also those without a connection to the arbiter. A verdict
-that needs this vote holds only while all members of the ring answer each other, for at most 0.8 of T_excl
-(quorum/lease.py). No member installs a ring without another one before T_excl has passed
-(transport/totem/exclusion.py). So if a member reports a later ring, all members that are absent from it have stopped
+A vote is given to a ring. All members of that ring may count it, even those without a connection to the arbiter.
+
+A quorum that needs this vote lasts only while all members answer each other, plus at most 0.8 of the exclusion time
+T_excl (quorum/lease.py). No member installs a ring that omits another member before T_excl has passed
+(transport/totem/exclusion.py). So once a member reports a later ring, all members absent from that ring have stopped
 counting the vote.
 
-Without such a report, the vote ends by time. A node stops counting it 1.5 heartbeats after it has sent the last message
-that was answered. `hold` adds the time until the other members know.
+Without such a report, the vote expires. A node stops counting it 1.5 heartbeats after sending the last message that the
+arbiter answered. `Member.hold` also includes the time that the other members need to learn of this.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from transport.ids import NO_RING, NodeId, RingId
 
 
 class GrantedVote:
-    """The last vote, and the nodes that may still count it.
+    """The arbiter's last vote, and the nodes that may still count it.
 
-    ring, members: the ring that got it.
-    unknown_until: after a restart, an unknown ring may count a vote of the earlier process until then.
+    ring, members: the ring that got the vote, and its members.
+    unknown_until: the time until which an unknown ring may still count a vote from before the arbiter's restart.
     """
 
     __slots__ = ("_counting", "_ends", "_held", "members", "ring", "unknown_until")
@@ -36,28 +37,28 @@ class GrantedVote:
         self._ends: dict[NodeId, float] = {}  # when their vote ends without further messages
 
     def give(self, ring: RingId, members: Collection[NodeId]) -> None:
-        """Give the vote to a ring. `blocked_until` must be None for it."""
+        """Give the vote to a ring. `blocked_until` must have returned None for that ring."""
         if ring != self.ring:
             self.ring = ring
             self.members = self._counting = frozenset(members)
             self._held, self._ends = set(), {}
 
     def deliver(self, node: NodeId, until: float) -> None:
-        """The vote is sent to this node. until: when its vote ends without further messages."""
+        """Record that the vote was sent to `node`, where it expires at `until` unless it is renewed."""
         if node not in self._held:
             self._held.add(node)
             self._counting |= {node}  # it may have released an earlier vote for this ring
             self.extend(node, until)
 
     def extend(self, node: NodeId, until: float) -> None:
-        """A message of the node is answered."""
+        """Extend the vote at `node` to the time `until`, because the arbiter is answering one of its messages."""
         if node in self._held and node in self._counting:
             self._ends[node] = max(until, self._ends.get(node, -inf))
 
     def revoke(self, node: NodeId, until: float) -> bool:
-        """The node has confirmed that its vote has ended. Return False if it had none.
+        """Record that `node` has confirmed the loss of the vote. Return False if it did not have the vote.
 
-        until: the time at which the other members know.
+        until: the time by which the other members will have learned of the loss.
         """
         if node not in self._held:
             return False
@@ -66,19 +67,22 @@ class GrantedVote:
         return True
 
     def release(self, node: NodeId, until: float) -> None:
-        """The node no longer counts a vote, not even that of another member."""
+        """Record that `node` no longer counts the vote, even if another member shares it."""
         self.revoke(node, until)
         self._counting -= {node}
 
     def on_ring(self, seq: int, members: Collection[NodeId], installed: Collection[NodeId]) -> None:
-        """A ring was reported. installed: the members that have certainly installed it."""
+        """Handle a reported ring, which may prove that some nodes have stopped counting the vote.
+
+        installed: the members that have certainly installed the ring.
+        """
         if seq > self.ring.seq and not self.members.isdisjoint(installed):
             self._counting &= frozenset(members) - frozenset(installed)
 
     def blocked_until(self, ring: RingId, members: Collection[NodeId], now: float) -> float | None:
-        """Return when the vote stops counting on other rings, or None if it has stopped.
+        """Return the time until which another ring may still count the vote, or None if `ring` can have it now.
 
-        A member of `ring` counts it on another one if that is later: the report of `ring` is old.
+        If the vote went to a later ring, the report of `ring` is outdated, so even its own members can block it.
         """
         if not self._counting or (self._counting <= frozenset(members) and ring.seq >= self.ring.seq):
             return None

@@ -1,12 +1,12 @@
-"""Measures the connection to the arbiter, and decides how long a vote counts.
+"""Measures the round trip to the arbiter, and decides how long a vote stays valid.
 
-The arbiter may give a vote to other nodes 1.5 heartbeats after the last message from this node. So this node counts a
-vote only until 1.5 heartbeats after it *sent* the newest message that was answered. This does not depend on the delay
-of the network, only on the rates of the two clocks (`CLOCKS`).
+The arbiter may give its vote to other nodes 1.5 heartbeats after the last message from this node. This node therefore
+counts a vote only until 1.5 heartbeats after it *sent* the newest message that was answered. This rule does not depend
+on network delay, only on the rates of the two clocks (`CLOCKS`).
 
-The interval follows the measured round trip: a distant arbiter gets a longer one. A longer interval applies here only
-after the arbiter has confirmed it, and a shorter one before it is requested. A short pause of the arbiter changes
-nothing: it spoils one measurement, and the median counts.
+The heartbeat interval adapts to the measured round trip, so a distant arbiter gets a longer interval. This node applies
+a longer interval only after the arbiter has confirmed it, but a shorter one before requesting it. The median round trip
+is used, so a short pause of the arbiter has no effect.
 """
 
 from __future__ import annotations
@@ -48,15 +48,15 @@ def interval_for(round_trip: float) -> float:
 
 
 class Heartbeat:
-    """Tracks one connection.
+    """Tracks the heartbeat interval and the round trips of one connection to the arbiter.
 
-    interval:   the heartbeat interval in seconds by which a vote is judged.
+    interval:   the heartbeat interval in seconds, which determines how long a vote stays valid.
     answered:   when this node sent the newest message that the arbiter has answered.
     samples:    the last measured round trips.
     """
 
     def __init__(self, now: float, samples: Iterable[float] = ()) -> None:
-        """samples: from the previous connection."""
+        """Start tracking a connection. `samples` are the round trips measured on the previous connection."""
         self.samples: deque[float] = deque(samples, maxlen=_SAMPLES)
         self.interval = interval_for(self.round_trip)
         self.answered = now
@@ -66,7 +66,7 @@ class Heartbeat:
 
     @property
     def round_trip(self) -> float:
-        """The median of the samples, or the lower one of the two in the middle; 0.0 before the first."""
+        """The median round trip in seconds (the lower median for an even count); 0.0 before the first sample."""
         return sorted(self.samples)[(len(self.samples) - 1) // 2] if self.samples else 0.0
 
     @property

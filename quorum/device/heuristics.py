@@ -1,4 +1,4 @@
-"""Decides when the commands of the heuristics run, and keeps their result."""
+"""Schedules the heuristics (commands that check this node's health) and stores their result."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from quorum.device.options import HeuristicsOptions
 
 
 class Heuristics:
-    """The heuristics of one node.
+    """The schedule and result of one node's heuristics.
 
     passed:  the result of the last run; None if there is none, or if the heuristics are off.
-    pending: a run for a new ring has not finished. The arbiter gets the ring's members only with its result.
+    pending: a run for a new ring has not finished. The ring is reported to the arbiter only once the result is known.
     due_at:  the time of the next regular run.
     """
 

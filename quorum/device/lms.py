@@ -1,7 +1,7 @@
-"""The algorithm `lms` of corosync-qnetd: the vote goes to one part, however small (last man standing).
+"""Implements corosync-qnetd's algorithm `lms` (last man standing): one partition gets the vote, however small it is.
 
-A part is a set of connected nodes that have reported the same ring. The part with the best score wins, then the one
-with the most nodes, then the one with the preferred node. Nodes with contradictory reports ask again after a while.
+A partition is a set of connected nodes that have reported the same ring. The partition with the best score wins, then
+the one with the most nodes, then the one with the preferred node. If reports conflict, the decision is retried later.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ RETRIES = 4
 
 
 class LastPartStanding(VotingRule):
-    """Decides for one node at a time, when it reports its ring or its quorum, or asks."""
+    """The voting rule for `lms`. It decides for a node when the node reports its ring or quorum, or asks for a vote."""
 
     __slots__ = ("_results", "_retry_at")
 
@@ -28,7 +28,7 @@ class LastPartStanding(VotingRule):
         self._retry_at: dict[NodeId, float] = {}
 
     def on_membership(self, member: Member, report: RingReport, now: float) -> Vote | None:
-        """Decide by the earlier reports of all nodes. Only the ring is new, as in corosync-qnetd."""
+        """Decide, then store the report. As in corosync-qnetd, the decision uses only the new report's ring id."""
         vote = self._decide(member, report.ring, now)
         member.store(report)
         return vote
@@ -69,7 +69,7 @@ class LastPartStanding(VotingRule):
         return vote
 
     def _is_contradicted(self, member: Member, ring: RingId) -> bool:
-        """Return True if a node of the same ring has reported another one."""
+        """Return True if another node shares a membership list with `member` but has reported a different ring."""
         return any(
             each.ring != ring and (each.node in member.members or member.node in each.members)
             for each in self.cluster.members.values()
@@ -94,7 +94,7 @@ class LastPartStanding(VotingRule):
         return member.node == preferred or self._ring_of(preferred) == ring
 
     def _ring_of(self, node: NodeId) -> RingId | None:
-        """Return the ring of a node. If it is not connected, another node of its ring may be."""
+        """Return the ring of `node`, or None. If it is not connected, use the report of a node that lists it."""
         members = self.cluster.members
         if node in members:
             return members[node].ring
@@ -102,10 +102,10 @@ class LastPartStanding(VotingRule):
 
 
 class LastNodeStanding(VotingRule):
-    """The algorithm `2nodelms`: decides only when a node reports its ring.
+    """The voting rule for `2nodelms`. It decides only when a node reports its ring.
 
-    A node keeps its vote when it loses the arbiter. For that reason the other one does not get the vote later, when the
-    connection of the first has ended.
+    A node keeps its vote when it loses its connection to the arbiter. A disconnect therefore does not pass the vote to
+    the other node.
     """
 
     __slots__ = ("_results",)

@@ -27,10 +27,10 @@ SAVE_AGAIN = 1.0
 class ClusterRecord:
     """The facts about a cluster that survive a restart of the arbiter.
 
-    origin:         the first epoch of the cluster's data. With other data, the record does not apply.
+    origin:         the first epoch of the cluster's data. The record applies only to data with this origin.
     hold:           no node counts a vote for more than this many seconds after its last message.
-    config_version: of the newest configuration that a node with the vote has reported.
-    nodes:          the nodes of this configuration.
+    config_version: the version of the newest configuration that a node with the vote has reported.
+    nodes:          the nodes in that configuration.
     """
 
     origin: RingId
@@ -108,7 +108,7 @@ class RecordFile:
             self._receipt = self._disk.save(self._cluster, record.encode(), now)
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> bool:
-        """A write has ended. Return False if the receipt is unknown."""
+        """Handle a completed write. Return False if the receipt is unknown."""
         if receipt != self._receipt or self._saving is None:
             return False
         if error is None:
@@ -119,6 +119,6 @@ class RecordFile:
         return True
 
     def handle_timeout(self, now: float) -> None:
-        """Allow the next attempt once its time has come."""
+        """Allow another write once the delay after a failure has passed."""
         if self.retry_at is not None and now >= self.retry_at:
             self.retry_at = None

@@ -1,7 +1,7 @@
-"""Builds the lists that a node sends to its arbiter: the configured nodes, the ring's members, and the verdict.
+"""Builds the lists that a node sends to its arbiter: the configured nodes, the ring's members, and the quorum list.
 
-The node sets its current data in any order. `next_message` returns what the arbiter has not received on this connection
-yet. The configuration goes first, because real arbiters need it before everything else.
+The node sets its current data in any order. `next_message` returns what the arbiter has not yet received on this
+connection. The configuration is sent first, because corosync-qnetd needs it before everything else.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class _Config:
 
 @dataclass(slots=True)
 class _Sent:
-    """The data that the arbiter has received on this connection. witness: it needs the members' stores."""
+    """The data already sent on this connection. `witness` is True if the arbiter needs the state of the stores."""
 
     witness: bool = False
     config: _Config | None = None
@@ -70,12 +70,12 @@ class Reports:
         self._verdict = _Verdict(quorate, tuple(map(ListedNode, nodes, states)))
 
     def withdraw_confirmation(self) -> bool:
-        """Forget an operator's recovery that has not been sent. Return True if there was one."""
+        """Discard the operator's recovery request if it has not been sent yet. Return True if one was discarded."""
         confirmation, self.confirmation = self.confirmation, None
         return confirmation is not None
 
     def start_connection(self, witness: bool) -> None:
-        """Forget what an earlier connection has sent."""
+        """Start a new connection, on which all data must be sent again."""
         self._sent = _Sent(witness)
 
     @property
@@ -84,9 +84,9 @@ class Reports:
         return self._sent.membership.ring if self._sent.membership is not None else NO_RING
 
     def next_message(self, has_lease: bool) -> Message | None:
-        """Return the next message that is due, without its number, or None.
+        """Return the next message that is due, without its sequence number, or None.
 
-        has_lease: no member can have left the ring unnoticed. Without it, a witness gets no list of members.
+        has_lease: True if no member can have left the ring unnoticed. If False, no member list is sent to a witness.
         """
         sent, config, verdict, passed = self._sent, self._config, self._verdict, self.heuristics.passed
         if config is None:

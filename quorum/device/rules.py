@@ -11,8 +11,8 @@ from transport.ids import NodeId
 class VotingRule:
     """Decides which nodes of one cluster get the arbiter's vote.
 
-    Each event comes from a member of the cluster. Its handler returns the vote for the reply, or an error. Until a
-    method is overridden, it changes no vote.
+    Each event comes from a member of the cluster. Its handler returns the vote for the reply, or an error. The default
+    handlers leave all votes unchanged.
     """
 
     __slots__ = ("cluster",)
@@ -25,48 +25,48 @@ class VotingRule:
         return ErrorCode.NO_ERROR
 
     def on_option(self, member: Member, now: float) -> None:
-        """The node's heartbeat or another option may be new."""
+        """Handle a possible change of the node's heartbeat interval or another option."""
 
     def on_config(self, member: Member, initial: bool, now: float) -> Vote:
-        """`member.config` is new. initial: it is the first list of this connection."""
+        """Handle a new `member.config`. `initial` is True for the first configuration on this connection."""
         return Vote.NO_CHANGE
 
     def on_membership(self, member: Member, report: RingReport, now: float) -> Vote | None:
-        """Decide and store the report. None: the reply follows later."""
+        """Store a ring report and return the vote for the reply, or None if the reply will be sent later."""
         raise NotImplementedError
 
     def on_quorum_list(self, member: Member, now: float) -> Vote:
-        """The node has reported which nodes votequorum counts."""
+        """Handle the node's report of which nodes votequorum counts."""
         return Vote.NO_CHANGE
 
     def on_heuristics(self, member: Member, now: float) -> Vote:
-        """`member.heuristics` is new."""
+        """Handle a new result in `member.heuristics`."""
         return Vote.NO_CHANGE
 
     def on_vote_requested(self, member: Member, now: float) -> Vote | ErrorCode:
         raise NotImplementedError
 
     def on_vote_received(self, member: Member, seq: int, now: float) -> None:
-        """The node has received the vote number `seq`."""
+        """Handle the node's confirmation that it has received the VOTE_INFO with number `seq`."""
 
     def on_message(self, member: Member, now: float) -> None:
-        """Handle any message from the node, before its own handler. It will be answered."""
+        """Note that the node has sent a message, which will be answered. This runs before the specific handler."""
 
     def on_release(self, member: Member, now: float) -> None:
-        """The node no longer counts a vote."""
+        """Handle the node's notice that it no longer counts the arbiter's vote."""
 
     def on_gone(self, member: Member, now: float) -> None:
-        """The connection has ended. `member` is still in the cluster, and leaves it after this call."""
+        """Handle the end of the node's connection. `member` is removed from the cluster after this call."""
 
     def next_timeout(self) -> float | None:
         return None
 
     def handle_timeout(self, now: float) -> None:
-        """Called when the deadline has passed."""
+        """Do the work that is due at the time returned by `next_timeout`."""
 
 
 class VoteForAll(VotingRule):
-    """The algorithm `test`: every node gets the vote. It protects nothing."""
+    """The voting rule for `test`: every node gets the vote, so there is no protection against split brain."""
 
     __slots__ = ()
 

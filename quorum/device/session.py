@@ -64,11 +64,11 @@ _EXPENSIVE = frozenset(
 
 
 class ClientSession:
-    """One connection.
+    """The arbiter's side of one client connection.
 
-    alias:   the name of the cluster that the node joins instead of that in its certificate, or "".
-    is_open: False once the core has closed it.
-    member:  the node, after INIT.
+    alias:   if not empty, the cluster that the node joins instead of the one named in its certificate.
+    is_open: False once the connection has been closed.
+    member:  the connected node; None before INIT.
     """
 
     __slots__ = (
@@ -378,7 +378,10 @@ class ClientSession:
 
 
 def _check_init(message: Message) -> ErrorCode:
-    """Return the error that corosync-qnetd would send. A later check may replace an earlier result."""
+    """Return the error that corosync-qnetd would send for this INIT message, or NO_ERROR.
+
+    The error of a later check may replace that of an earlier one.
+    """
     error = ErrorCode.NO_ERROR if message.node is not None and message.ring is not None else ErrorCode.OPTION_MISSING
     if error == ErrorCode.NO_ERROR and message.heartbeat_ms is None:
         error = ErrorCode.OPTION_MISSING

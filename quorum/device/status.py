@@ -24,14 +24,14 @@ EXPLANATIONS: dict[Reason, str] = {
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """A connected node.
+    """A node that is connected to the arbiter.
 
     members, configured: the nodes of its ring and of its configuration; empty until it has reported them.
-    vote:                the last vote that it was sent, ACK or NACK.
-    reason:              the reason for the vote; None for real corosync peers.
-    since:               the time at which the vote last changed, or the time of connection.
-    heartbeat:           seconds.
-    heuristics:          None if the node runs no checks.
+    vote:                the last vote sent to the node, ACK or NACK.
+    reason:              the reason for the vote; None for nodes that run corosync.
+    since:               when the vote last changed, or else when the node connected.
+    heartbeat:           the heartbeat interval in seconds.
+    heuristics:          whether the node's health checks passed; None if it runs none.
     """
 
     node: NodeId
@@ -76,10 +76,10 @@ class ClusterStatus:
 
 @dataclass(frozen=True, slots=True)
 class ArbiterStatus:
-    """The whole arbiter.
+    """The status of the arbiter and all its clusters.
 
-    connections: all open connections, including those that belong to no cluster yet.
-    disk_error:  the reason why it cannot write, or "".
+    connections: the number of open connections, including those that belong to no cluster yet.
+    disk_error:  the reason why the arbiter cannot write to its disk, or "".
     """
 
     connections: int

@@ -48,7 +48,7 @@ class TieMode(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class TieBreaker:
-    """The node whose part wins a tie. node: 0 unless the mode is NODE."""
+    """Selects the node whose partition wins a tie. `node` is 0 unless `mode` is NODE."""
 
     mode: TieMode = TieMode.LOWEST
     node: NodeId = 0
@@ -62,7 +62,8 @@ class TieBreaker:
 class WitnessOffer:
     """The announcement that the sender supports the witness extension.
 
-    hold: from a node, the seconds for which it may count a vote after the arbiter last received a message from it.
+    hold: set by nodes only: the seconds for which the node may count a vote after the arbiter last received a message
+          from it.
     """
 
     version: int = 1
@@ -70,7 +71,7 @@ class WitnessOffer:
 
 
 class Stage(IntEnum):
-    """The steps of an enrollment that changes nothing on the arbiter before its last one."""
+    """The steps of a staged enrollment. Only the last step changes the arbiter permanently."""
 
     CHECK = 1
     """Check that the token could enroll the cluster or, without a token, that the connection's key is enrolled."""

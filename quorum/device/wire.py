@@ -165,7 +165,7 @@ class Message:
     stage: int | None = None
 
     def read(self, body: bytes) -> None:
-        """Read the fields from a frame's body. Raises WireError, after it has set the fields before the invalid one."""
+        """Read the fields from a frame's body. Raises WireError, leaving the fields before the invalid one set."""
         if not body:
             raise WireError("message without fields")
         nodes: list[ListedNode] = []
@@ -193,7 +193,7 @@ class Message:
 
 
 def encode(message: Message) -> bytes:
-    """Return the message as a frame, with its fields in the order that real peers use."""
+    """Return the message as a frame, with its fields in the order that corosync uses."""
     writer = Writer()
     for name in FIELDS_OF[message.kind]:
         if name == "nodes":

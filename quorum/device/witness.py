@@ -1,16 +1,18 @@
-"""Decides by the stores of a ring's members if the ring may have the arbiter's vote (rules W1 to W4).
+"""Decides whether a ring may have the arbiter's vote, based on its members' stores (rules W1 to W4).
 
-The arbiter remembers which nodes have the newest writes whenever fewer than a data majority could write. A vote that
-went to a part without these nodes could open a primary that lacks acknowledged writes.
+Whenever nodes may write without a majority of the store's votes, the arbiter records which nodes have the newest
+writes (the *holders*). If a partition without these nodes got the vote, its store could lose acknowledged writes.
 
-W2  Good stores with more than half of the data votes: vote.
-W3  Good stores with less than half: no vote.
-W4  Exactly half: vote only if a member is *able*, that is, surely has all acknowledged writes. It is a holder in the
-    record, or it has proven an epoch that is not older than the record. The new record names the able members. It must
-    be on disk before the vote leaves.
+Only *good* stores count, that is, complete and intact ones.
 
-The record never follows a ring that is older than its own: the report of such a ring was delayed, or comes from a node
-that does not yet know that the others have left it. Rings without a common node cannot be compared.
+W2  Good stores have more than half of the store's votes: vote.
+W3  Good stores have less than half: no vote.
+W4  Exactly half: vote only if a member is *able*, that is, certain to have all acknowledged writes. Such a member is a
+    holder in the record, or has proven an epoch that is not older than the record. The new record names the able
+    members. It must be on disk before the vote is sent.
+
+The record is never moved back to an older ring. A report of such a ring was delayed, or comes from a node that does not
+yet know that the others have left the ring. Rings without a common node cannot be compared.
 """
 
 from __future__ import annotations
@@ -21,7 +23,10 @@ from transport.witness import Reason, RecoveryClaim, Stores, StoreStanding, Witn
 
 
 class Judgment(NamedTuple):
-    """The decision about one ring. record: must be on disk before the vote leaves; unchanged without a vote."""
+    """The decision on whether a ring gets the vote.
+
+    record: must be on disk before the vote is sent. It is unchanged if the ring gets no vote.
+    """
 
     vote: bool
     reason: Reason
@@ -29,7 +34,7 @@ class Judgment(NamedTuple):
 
 
 def judge(record: WitnessRecord | None, stores: Stores) -> Judgment:
-    """Decide about the ring of `stores`. record: None if the arbiter has none for this history."""
+    """Decide whether the ring of `stores` may have the vote. `record` is None if the arbiter has none for this data."""
     good = [each for each in stores.nodes if each.good and each.votes]
     votes = sum(each.votes for each in good)
     if not good or 2 * votes < stores.total:
@@ -48,16 +53,16 @@ def judge(record: WitnessRecord | None, stores: Stores) -> Judgment:
 
 
 def confirm(record: WitnessRecord | None, recovery: RecoveryClaim) -> WitnessRecord | None:
-    """Return the record after an operator's recovery, or None if it is outdated."""
+    """Return the record to store for an operator's recovery, or None if the recovery is outdated."""
     new = recovery.record
     return new if record is None or new.era > record.era or new == record else None
 
 
 def _after_majority(record: WitnessRecord | None, era: int, stores: Stores) -> WitnessRecord:
-    """Return the record after a vote for a data majority.
+    """Return the record to store after voting for a ring that has a majority of the store's votes.
 
-    It changes only if there is none, or if its era differs: a recovery was never carried out, or the arbiter was absent
-    from one.
+    The record changes only if there is none yet, or if its era differs from `era`. The eras differ if a recorded
+    recovery was never carried out, or if a recovery took place without the arbiter.
     """
     if record is not None and era > record.era:
         return WitnessRecord(era, max(each.ring for each in stores.nodes if each.good and each.era == era))

@@ -1,10 +1,10 @@
-"""The voting rule for nodes that support the witness extension, whatever their algorithm.
+"""Implements the voting rule for nodes that support the witness extension, regardless of their algorithm.
 
 A ring gets the vote if its members' stores allow it (quorum/device/witness.py) and no other node counts an older vote
-(quorum/device/grants.py). For half of the data, the record must be on disk first. If both halves could have the vote,
-the best score wins, then the most connected nodes, the part that had the vote before, and the tie breaker.
+(quorum/device/grants.py). If the ring has only half of the store's votes, the arbiter first writes its record to disk.
+If both halves qualify, the best score wins, then the most connected nodes, the previous winner, and the tie breaker.
 
-The algorithm determines only the device's number of votes, which the nodes count. The arbiter votes even if it is 0.
+The algorithm determines only how many votes the nodes count for the device. The arbiter votes even if that number is 0.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from transport.witness import Reason, Stores, WitnessAnswer, WitnessRecord
 
 @dataclass(slots=True)
 class Part:
-    """A ring whose members' stores are known. members: the connected ones."""
+    """A partition of the cluster: a ring whose stores have been reported. `members` are its connected nodes."""
 
     stores: Stores
     members: list[Member]
@@ -40,14 +40,15 @@ class Part:
 
     @property
     def is_majority(self) -> bool:
-        """True if no other ring can have as much of the data."""
+        """True if this ring may have the vote and its good stores have more than half of the store's votes."""
         votes = sum(each.votes for each in self.stores.nodes if each.good)
         return self.judgment.vote and 2 * votes > self.stores.total
 
     def is_reported_by_majority(self) -> bool:
-        """Return True if members with more than half of the data have reported this ring, each on its own connection.
+        """Return True if members with more than half of the store's votes have each reported this ring themselves.
 
-        One member's report proves too little: it may have been paused while the others left it and went on writing.
+        One member's report is not enough, because that member may have been paused while the others kept writing
+        without it.
         """
         reporting = {member.node for member in self.members}
         return (
@@ -58,7 +59,7 @@ class Part:
 
 @dataclass(slots=True)
 class Recovery:
-    """An operator's recovery that is not on disk yet. The reply to the node is its receipt."""
+    """An operator's recovery whose record is not on disk yet. The node gets its reply once the write has finished."""
 
     member: Member
     seq: int
@@ -66,10 +67,12 @@ class Recovery:
 
 
 class WitnessedVotes(VotingRule):
-    """Votes for the members of one cluster. It outlives their connections, because it records who had the vote.
+    """The voting rule for a cluster with the witness extension.
 
-    waiting_for:   the reason for the present delay, or None.
-    waiting_until: the end of the delay, or None if it ends with an event.
+    The rule outlives the nodes' connections, because it records which nodes had the vote.
+
+    waiting_for:   the reason why the vote is currently delayed, or None.
+    waiting_until: when the delay ends, or None if it lasts until an event occurs.
     """
 
     __slots__ = ("_config", "_granted", "_log", "_recovery", "_reported", "file", "waiting_for", "waiting_until")
@@ -209,9 +212,9 @@ class WitnessedVotes(VotingRule):
         return True
 
     def _continue_recovery(self, now: float) -> None:
-        """Reply if the record is on disk or could not be written. Otherwise, start to write it.
+        """Reply to a pending recovery if its record is on disk or the write has failed. Otherwise, start the write.
 
-        Nothing more happens if the node has left meanwhile.
+        The recovery is dropped if its node has disconnected in the meantime.
         """
         waiting = self._recovery
         if waiting is None or self.cluster.members.get(waiting.member.node) is not waiting.member:
@@ -239,7 +242,10 @@ class WitnessedVotes(VotingRule):
     # --- the decision ------------------------------------------------------------------------------------------------
 
     def _decide(self, now: float, replying: Member | None = None) -> None:
-        """Choose a ring and send the votes that have changed. replying: gets its vote in the reply instead."""
+        """Choose the ring that gets the vote, and send the votes that have changed.
+
+        replying: a member that gets its vote in the reply to its request instead.
+        """
         self._log.now = now
         self.waiting_for = self.waiting_until = None
         self._config = self._newest_config()
@@ -300,7 +306,7 @@ class WitnessedVotes(VotingRule):
         return False
 
     def _parts(self) -> list[Part]:
-        """Return the present rings. A ring is over once one of its members has installed a later one."""
+        """Return the current partitions. A ring is omitted once one of its members has installed a later ring."""
         members = [member for member in self.cluster.members.values() if member.stores and not member.released]
         used = {member.stores.ring for member in members if member.stores}
         self._reported = {ring: known for ring, known in self._reported.items() if ring in used}
@@ -318,7 +324,7 @@ class WitnessedVotes(VotingRule):
         return [part for part in parts.values() if part.members]
 
     def _choose(self, parts: list[Part]) -> Part | None:
-        """Return the ring that should have the vote. parts: those whose stores allow it."""
+        """Return the partition that should have the vote, or None. `parts` are those whose stores qualify."""
         for part in parts:
             if part.stores.ring == self._granted.ring:
                 return part
@@ -384,7 +390,7 @@ class WitnessedVotes(VotingRule):
             )
 
     def _explain_delay(self, part: Part, now: float) -> None:
-        """Let the replies to the members explain why there is no vote yet."""
+        """Store the reason for the delay in the answers to the partition's members that have no vote yet."""
         wait = 0.0 if self.waiting_until is None else self.waiting_until - now
         answer = self._explain(self.waiting_for or Reason.WAITING, part.stores.origin, wait)
         for member in part.members:

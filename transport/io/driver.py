@@ -54,7 +54,7 @@ class Sender(Protocol):
 
 
 def _send_runs(sender: Sender, runs: dict[tuple[LinkId, Address, bool], list[bytes]]) -> None:
-    """Send and remove the datagrams for each link and address. The third part of a key is `Transmit.single`."""
+    """Send all datagrams in `runs`, then clear it. Its keys are (link, address, `Transmit.single`)."""
     for (link, address, single), run in runs.items():
         if single:
             for data in run:
@@ -80,8 +80,10 @@ class Driver(Generic[_Event]):
         on_jump: Callable[[float], None] = lambda seconds: None,
         on_late: Callable[[float], None] = lambda seconds: None,
     ) -> None:
-        """on_jump: called with the size of a wall clock jump in seconds, before the core gets its next input. Its own
-                 calls to the core must use `input_time`.
+        """Set up the timer and the clock for `core`.
+
+        on_jump: called with the size of a wall clock jump in seconds, before the core gets its next input. If this
+                 callback calls the core, it must pass `input_time` as the time.
         on_late: called with the delay in seconds if the timer fires more than LATE seconds late.
         """
         self._loop = loop
@@ -106,7 +108,7 @@ class Driver(Generic[_Event]):
 
     @property
     def input_time(self) -> float:
-        """The time of the last input, which is also the time of everything that this input causes in the core."""
+        """The time of the last input. The core uses this time for all work that the input causes."""
         return self._input_clock.now
 
     def on_datagrams(self, batch: list[tuple[LinkId, Address, bytes]]) -> None:
@@ -116,7 +118,7 @@ class Driver(Generic[_Event]):
             self.pump()
 
     def call_core(self, method: Callable[..., Any], *arguments: Any) -> Any:
-        """Call `method(*arguments, now)` on the core, then pump. Exceptions are passed on to the caller."""
+        """Call `method(*arguments, now)` on the core, then process its output. Exceptions propagate to the caller."""
         now = self._input_clock.start_input()
         try:
             return method(*arguments, now)
@@ -124,7 +126,7 @@ class Driver(Generic[_Event]):
             self.pump()
 
     def call_core_in_batch(self, method: Callable[..., Any], *arguments: Any) -> None:
-        """Like `call_core`, but pump only in the next iteration of the loop, once for all calls until then."""
+        """Call the core like `call_core`, but process the output of all such calls in the next loop iteration."""
         if not self._batching:
             self._batching = True
             self._loop.call_soon(self._end_batch)
@@ -198,11 +200,11 @@ class Driver(Generic[_Event]):
             _send_runs(sender, runs)
 
     def _update_alarm(self) -> None:
-        """Set the timer again if the deadline is now earlier or much later.
+        """Reschedule the timer if the deadline is now earlier or much later.
 
-        If the deadline is only slightly later, the timer fires early, finds nothing due and is set again. That costs
-        less than setting it for every packet. After a larger change, firing early would wake an idle process
-        needlessly.
+        If the deadline is only slightly later, the timer fires early, finds nothing due and is rescheduled then. That
+        is cheaper than rescheduling for every packet. If the deadline is much later, firing early would wake an idle
+        process needlessly.
         """
         due, armed = self._core.next_timeout(), self._armed_for
         if due is not None and (armed is None or not armed <= due <= armed + MIN_SETBACK):

@@ -1,4 +1,4 @@
-"""Reports unexpected exceptions that nobody else would see. The process's log receives them through `logging`."""
+"""Logs unexpected exceptions that would otherwise go unnoticed, using the standard `logging` module."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ _TRACEBACK = b"Traceback (most recent call last):"
 
 
 def log_failure(future: _Future) -> _Future:
-    """Log the exception of a task or future whose result nobody waits for. Return the argument.
+    """Arrange to log the exception of a task or future that is never awaited. Return `future`.
 
-    asyncio would log it only once the task is freed, and an executor never would.
+    asyncio would log the exception only when the task is freed, and an executor would never log it.
     """
 
     def on_done(done: _Future) -> None:
@@ -26,7 +26,7 @@ def log_failure(future: _Future) -> _Future:
 
 
 def log_exception(text: str, error: BaseException) -> None:
-    """Log an exception with its traceback, in code that has no Log."""
+    """Log an exception with its traceback. Use this where no `Log` object is available."""
     logging.getLogger(__name__).error(text, exc_info=error)
 
 

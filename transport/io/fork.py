@@ -1,4 +1,4 @@
-"""Uses the generation id to detect that this virtual machine was restored from a snapshot or cloned.
+"""Uses the VM generation id to detect that this virtual machine was restored from a snapshot or cloned.
 
 Another machine that resumed from the same snapshot may already have used the packet counters in this machine's memory.
 The clock of a restored machine does not always jump, so checking the clock (driver.py) is not enough. Linux's vmgenid

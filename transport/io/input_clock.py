@@ -1,7 +1,7 @@
 """Reads the clock once for each input, and detects jumps of the wall clock.
 
-Everything that one input causes must have the same time. Otherwise, if a wall clock jump renews the keys, the
-packets that follow could have an earlier time. Their sessions would then look older than the new keys.
+All work that one input causes must use the same timestamp. Otherwise, when a wall clock jump triggers a key renewal,
+later packets could get an earlier timestamp than the renewal. Their sessions would then look older than the new keys.
 """
 
 from __future__ import annotations

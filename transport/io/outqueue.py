@@ -132,7 +132,7 @@ class OutQueue:
         return []
 
     def _send_train(self, address: Address, run: list[bytes], segment: int) -> bool:
-        """Send a run in one call. The kernel joins it and cuts it into datagrams of `segment` bytes.
+        """Send `run` in one system call. The kernel concatenates it and splits it into datagrams of `segment` bytes.
 
         Return False if nothing was sent; sending the datagrams one by one will reveal the reason.
         """

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Repeater:
-    """Runs repeating actions, which are stopped together. An action may stop them too."""
+    """Runs actions periodically until `stop` cancels all of them. An action may itself call `stop`."""
 
     def __init__(self, loop: AbstractEventLoop) -> None:
         self._loop = loop

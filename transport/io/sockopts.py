@@ -52,7 +52,7 @@ class SocketTrouble:
 
     @property
     def path_reason(self) -> PathReason:
-        """The reason for the path to `address`. Only for the kinds refused and unreachable."""
+        """The reason why the path to `address` is down. Valid only if `kind` is "refused" or "unreachable"."""
         return PathReason(PathCode(self.kind), self.reason)
 
 

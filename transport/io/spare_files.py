@@ -1,8 +1,8 @@
-"""Keeps a second copy of a small file, so that the loss of either one loses nothing.
+"""Keeps a spare copy of a small file, so that the content survives the loss of either copy.
 
-The spare of FILE is FILE.spare. It contains the bytes of FILE and a checksum. A write is complete once both are on
-disk. If a crash interrupts it, they differ, and either content is correct. Readers prefer FILE, because earlier
-versions and administrators change only that.
+The spare of FILE is FILE.spare. It contains the bytes of FILE and a checksum. A write is complete once both files are
+on disk. If a crash interrupts a write, the files differ, and either content is acceptable. Readers prefer FILE, because
+administrators and earlier versions of this software do not update the spare.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def spare_of(path: Path) -> Path:
 
 
 def read_file(path: Path) -> bytes | None:
-    """Return the content of a file: None if it is missing, and empty if the disk cannot read it. Raises OSError."""
+    """Return a file's content, None if it is missing, or b"" if the disk cannot read it. Raises OSError otherwise."""
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             return file.read(MAX_BYTES) or b""
@@ -43,7 +43,7 @@ def read_file(path: Path) -> bytes | None:
 
 
 def read_spare(path: Path) -> bytes | None:
-    """Return the content of `path` according to its spare, or None if that is missing or damaged. Raises OSError."""
+    """Return the content stored in the spare of `path`, or None if the spare is missing or damaged. Raises OSError."""
     try:
         return strip_checksum(read_file(spare_of(path)) or b"")
     except WireError:
@@ -67,9 +67,9 @@ def is_json(data: bytes) -> bool:
 
 
 def is_damaged_copy(data: bytes, original: bytes) -> bool:
-    """Return True if `data` is `original` after typical damage: cut short, zeroed, or with one flipped bit.
+    """Return True if `data` looks like a damaged copy of `original`: truncated, zeroed, or with one flipped bit.
 
-    This tells damage from a deliberate change in files without a checksum.
+    This distinguishes damage from a deliberate change in files without a checksum.
     """
     if len(data) < len(original):
         return original.startswith(data)
@@ -85,15 +85,15 @@ def write_both(path: Path, data: bytes) -> None:
 
 
 def remove_both(path: Path) -> None:
-    """Delete a file and its spare. The spare is first, because it would bring the file back. Raises OSError."""
+    """Delete the spare and then the file, so that a leftover spare cannot restore the file. Raises OSError."""
     spare_of(path).unlink(missing_ok=True)
     path.unlink(missing_ok=True)
 
 
 def replace_damaged(path: Path, data: bytes, mode: int = 0o600) -> None:
-    """Copy a damaged file to NAME.damaged, then replace it. Raises OSError.
+    """Copy a damaged file to NAME.damaged, then replace its content with `data`. Raises OSError.
 
-    The file is not renamed: after a power cut, it would look as if it had never existed.
+    The file is copied, not renamed. Otherwise a power cut could make it look as if the file had never existed.
     """
     if (damaged := read_file(path)) is not None:
         write_durably(path.with_name(path.name + QUARANTINED), damaged)
@@ -101,7 +101,10 @@ def replace_damaged(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 def update_spare(path: Path, data: bytes, log: Log) -> None:
-    """Make the spare match `data`, the intact content of `path`. Raises OSError; an outdated spare is gone by then."""
+    """Make the spare match `data`, the intact content of `path`. Raises OSError.
+
+    An outdated spare is deleted first, so it does not survive a failed write.
+    """
     spare, found = spare_of(path), read_spare(path)
     if found == data:
         return

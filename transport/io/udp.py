@@ -134,7 +134,7 @@ class UdpSockets:
         return {link: entry.out for link, entry in sorted(self._links.items()) if entry.out is not None}
 
     def set_merging(self, merging: bool) -> None:
-        """Turn the kernel's merging of received datagrams (GRO) on or off, also for sockets opened later."""
+        """Turn the kernel's merging of received datagrams (GRO) on or off, for all current and future sockets."""
         self._gro = merging
         for entry in self._links.values():
             if entry.sock is not None:
@@ -233,7 +233,7 @@ class UdpSockets:
             self._watch_for_room(entry)
 
     def send_train(self, link: LinkId, address: Address, train: bytes, segment: int) -> None:
-        """Send datagrams that follow each other in `train`. All but the last have `segment` bytes."""
+        """Send the datagrams that are concatenated in `train`. All but the last have `segment` bytes."""
         entry = self._links.get(link)
         if self._cuts_out or entry is None or entry.out is None or not entry.out.try_train(address, train, segment):
             self.send(link, address, cut_train(train, segment))
@@ -251,7 +251,7 @@ class UdpSockets:
             self._watch_for_room(entry)
 
     def send_probes(self, link: LinkId, address: Address, run: list[bytes]) -> None:
-        """Send datagrams of a network measurement: a single one as an urgent one, several as a train, like data."""
+        """Send network measurement datagrams. A single datagram is sent as urgent; several are sent as normal data."""
         if len(run) == 1:
             self.send_urgent(link, address, run[0])
         else:
@@ -269,7 +269,8 @@ class UdpSockets:
     def _on_ready(self) -> None:
         """Read all ready sockets and pass on their datagrams in one batch.
 
-        The first round reads each socket only once. Usually that is all, and a poll finds this out faster than a read.
+        The first round reads each socket only once. That usually empties it, and a poll confirms this faster than
+        another read would.
         """
         batch: list[Datagram] = []
         budget = [_BATCH_BYTES, _BATCH_READS]

@@ -105,7 +105,7 @@ class Links:
         self.reconfigure(config, resolve, now)
 
     def start(self, now: float) -> None:
-        """Make the first pings due now, however long ago this object was created."""
+        """Schedule the first pings for now, regardless of when this object was created."""
         self.deadline = now
 
     # ---- input
@@ -163,7 +163,7 @@ class Links:
             self._set_deadline()
 
     def count_received(self, peer: NodeId, link: LinkId, size: int, count: int = 1) -> None:
-        """Count authentic datagrams from `peer`, received on `link`, with `size` bytes of UDP payload together."""
+        """Record `count` authentic datagrams from `peer` on `link`, with a total of `size` bytes of UDP payload."""
         path = self._paths.get((peer, link))
         if path is None:
             self.stats.strays += 1
@@ -189,8 +189,8 @@ class Links:
     ) -> None:
         """Handle a socket error: the peer's address refuses datagrams or is unreachable.
 
-        sure: the error comes from the local kernel (no route, address removed), so the path goes down at once.
-              Otherwise it comes from an ICMP message, which anyone can forge, so a ping is sent at once, and the path
+        sure: True if the error comes from the local kernel (no route, address removed). The path goes down at once.
+              False if it comes from an ICMP message, which anyone can forge. A ping is then sent at once, and the path
               goes down only if that ping is refused too.
         """
         path = self._paths.get((peer, link))
@@ -256,7 +256,7 @@ class Links:
         return path is not None and path.mtu.blocked
 
     def opens_trains(self, peer: NodeId, link: LinkId) -> bool:
-        """Return True if the peer has reported on this path that it opens frames that are sealed as a whole train."""
+        """Return True if the peer has reported on this path that it can decrypt a train that is sealed as one unit."""
         path = self._paths.get((peer, link))
         return path is not None and path.peer_opens_trains
 
@@ -328,10 +328,10 @@ class Links:
         return None
 
     def _fill_train(self, send: PathSend, path: Path, now: float) -> None:
-        """Write a probe train that is as long as the last lost burst.
+        """Fill `send` with a train of probes that is as long as the last lost burst.
 
-        The peer answers only the first few datagrams. It ignores the others, because they claim to be larger than they
-        are.
+        The peer answers only the first few probes. It ignores the rest, because they declare a size larger than their
+        actual size.
         """
         size = path.mtu.payload
         length = train_length(path.trains.size, size)
@@ -408,7 +408,7 @@ class Links:
         self._set_deadline()
 
     def _send_train(self, unchecked: list[tuple[NodeId, Path]], now: float) -> None:
-        """Send a probe train on the path that has waited longest, unless another one is being checked."""
+        """Queue a probe train for the least recently tested path, unless another path is being tested."""
         if any(not path.trains.passing and path.quality.grade is Grade.CLEAN for path in self._paths.values()):
             for _, path in unchecked:
                 path.trains.assume_dropped(now)
@@ -521,7 +521,7 @@ class Links:
         self._set_deadline()
 
     def limit_ping_intervals(self, exclusion: float, now: float) -> None:
-        """Ping often enough to renew quorum verdicts, because a member excludes nodes after `exclusion` seconds."""
+        """Cap the ping intervals, so that pongs renew the quorum lease within `exclusion` seconds."""
         longest = exclusion * LONGEST_PING_INTERVAL
         if longest == self._longest_interval:
             return

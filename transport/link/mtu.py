@@ -162,7 +162,7 @@ class PathMtu:
         return self._large_datagrams == _CONFIRM_AFTER + 1
 
     def on_data_lost(self) -> None:
-        """Confirm the size in use soon, even if it is the safe size, because messages had to be resent."""
+        """Schedule a probe of the current size, even if it is the safe size, because messages had to be resent."""
         self._doubted = True
         self._large_datagrams = _CONFIRM_AFTER + 1
 

@@ -39,7 +39,7 @@ class Ping:
     id:           unique on the sender's path.
     receiving:    the sender receives the peer's pings on this link.
     has_counters: the id contains the counters used by restore_detector.py. Older versions send arbitrary ids.
-    opens_trains: the sender opens TRAIN datagrams. Older versions drop them.
+    opens_trains: the sender can decrypt TRAIN datagrams. Older versions drop them.
     """
 
     id: int
@@ -54,7 +54,7 @@ class Ping:
 
 @dataclass(slots=True)
 class Pong:
-    """Answers the ping with this id and names the ring whose verdicts the sender supports.
+    """Answers the ping with this id. `ring_id` is the ring for which the answer may renew the pinger's quorum lease.
 
     See docs/reference/guarantees.md, Q4.
     """

@@ -237,10 +237,10 @@ class Path:
         return now < self._next_ping <= now + interval and now - self._ping_sent_at >= interval / 2
 
     def align_pings(self, now: float) -> None:
-        """Align the ticks with a peer that is pinging now. If the next ping is due soon, it is sent at once.
+        """Align this path's ping schedule with a peer that is pinging now. A ping that is due soon is sent at once.
 
-        The phase is set slightly later than the peer's, so the node that ticked first stays first and the others wake
-        only once.
+        The schedule lags slightly behind the peer's. The node that pinged first therefore stays first, and the other
+        nodes wake only once per interval.
         """
         self._phase = (now / self.timing.ping_interval + _TICK_LAG) % 1.0
         if self.is_due_soon(now):
@@ -286,8 +286,8 @@ class Path:
     def next_handshake_address(self) -> Address:
         """Return the address for the next handshake.
 
-        While the path is down, every other call returns the configured address. Without a session, the peer answers no
-        pings, so pings alone would never find it at that address.
+        While the path is down, calls alternate between the current and the configured address. A peer without a session
+        answers no pings, so only a handshake can find it at the configured address.
         """
         if self.up or self.configured == self.address:
             return self.address
@@ -449,7 +449,7 @@ class Path:
             self.ping_now(now)
 
     def on_large_datagram(self, size: int, now: float) -> bool:
-        """Record a datagram larger than `mtu.safe_payload`. Return True if `due` is now earlier."""
+        """Record a sent datagram larger than `mtu.safe_payload`. Return True if the next ping was moved earlier."""
         if not self.mtu.on_datagram_sent(size) or not self.up:
             return False
         sooner = max(now, self._ping_sent_at + self._probe_interval())  # the next regular ping may be too late

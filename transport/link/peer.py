@@ -1,12 +1,13 @@
 """Selects the paths that carry data to a peer, according to link_mode.
 
-passive   Data uses one path: the one with the highest priority number, then the lowest link number. It returns to a
-          better path after that path's hold-down.
+passive   Data uses one path: the one with the highest priority number, then the lowest link number. Data moves back to
+          a better path once that path's hold-down time has passed.
 active    Each datagram is sent on every path that is up.
-rr        Each datagram is sent on the next path that is past its hold-down.
+rr        Datagrams are sent round-robin on the paths whose hold-down time has passed.
 
-A path that lets only small packets through counts as up only if the peer has no better one. In the modes passive and
-rr, a lossy path (quality.py) carries data only if all others lose as much. In active mode, its copies do no harm.
+A path that passes only small packets counts as up only if the peer has no better one. In passive and rr mode, a lossy
+path (quality.py) carries data only if all others are at least as lossy. Active mode uses lossy paths too, because the
+extra copies do no harm.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ round trips. Jitter follows RFC 3550, section 6.4.1 (gain 1/16), applied to roun
 100 pings that were not answered in time. It is reset whenever the path comes up, because unanswered pings to a stopped
 node prove nothing about the network.
 
-A path that loses many packets goes down and up again and again, so that figure cannot judge it. Its grade counts *gaps*
-instead: answered pings whose predecessor was not answered. For random losses, their share is the loss rate. An outage
-is only one gap, however long it lasts.
+A very lossy path keeps going down and up, which keeps resetting its loss rate. A path is therefore graded by its *gaps*
+instead: answered pings that directly follow an unanswered one. With random losses, the share of gaps equals the loss
+rate. An outage is only one gap, however long it lasts.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _LONG_MASK = (1 << 2 * _SAMPLES) - 1
 
 
 class Grade(IntEnum):
-    """The severity of a path's losses. Data prefers the lowest."""
+    """The severity of a path's packet loss. Paths with a lower grade are preferred for data."""
 
     CLEAN = 0
     LOSSY = 1
@@ -86,7 +86,7 @@ class Quality:
     def loss(self) -> float:
         """The loss rate (0..1) of the last 100 pings since the path came up; 0 before the first ping.
 
-        For a lossy path, it is at least the share of gaps.
+        For a lossy path, the result is at least the share of answered pings that followed a lost one.
         """
         since_up = self._history.bit_count() / self._recorded if self._recorded else 0.0
         return max(since_up, (self._gaps & _MASK).bit_count() / _SAMPLES) if self.grade else since_up

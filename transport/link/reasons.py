@@ -22,7 +22,7 @@ class PathCode(StrEnum):
 
 
 class PathReason(NamedTuple):
-    """The trouble on a path. text: stays true as long as the trouble lasts, so it contains no duration."""
+    """Why a path is down or impaired. `text` contains no duration, so it stays true while the problem lasts."""
 
     code: PathCode
     text: str

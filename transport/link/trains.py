@@ -5,16 +5,16 @@ it as one long packet. A rule that drops long packets therefore drops all data, 
 through, because those are sent one by one.
 
 The kernel also merges received datagrams into trains (GRO), before the packet filter of this host sees them. Merging is
-turned off for a while if this node had to request most messages again. Random losses of a few percent have no such
-effect.
+turned off for a while if this node had to request most messages again. Random losses of a few percent do not turn it
+off.
 
-A check costs nothing while no data is lost. When a peer has missed several bursts, and at least half of those sent
-(transport/bursts.py), a few probes are sent as a train that is as long as the last lost burst. If three such trains in
-a row are lost, the path sends its datagrams one by one. After RETRY_INTERVAL seconds, trains are tried again. If a
-train does arrive, the losses have another cause. The path is then not checked for a while, and for longer each time.
+A check costs nothing while no data is lost. It starts when a peer has missed several bursts (transport/bursts.py), and
+at least half of those sent. Probes are then sent as a train that is as long as the last lost burst. If three such
+trains in a row are lost, the path sends its datagrams one by one. After RETRY_INTERVAL seconds, trains are tried again.
+If a train does arrive, the losses have another cause, and further checks of the path back off exponentially.
 
-One path is checked at a time. Once one has turned out to drop trains, others with such losses are assumed to drop them
-too until they are checked.
+One path is checked at a time. Once a path is found to drop trains, other paths that lose bursts are assumed to drop
+trains too, until they are checked.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def split_trains(batch: list[bytes]) -> Iterable[list[bytes]]:
 
 
 def cut_train(train: bytes, segment: int) -> list[bytes]:
-    """Return the datagrams that follow each other in `train`. All but the last have `segment` bytes."""
+    """Split `train` into its datagrams. All but the last have `segment` bytes."""
     return [train[at : at + segment] for at in range(0, len(train), segment)]
 
 
@@ -65,7 +65,7 @@ def is_one_call(train: bytes, segment: int) -> bool:
 
 
 def train_length(size: int, payload: int) -> int:
-    """Return how many datagrams with `payload` bytes each form a train as long as a burst of `size` bytes.
+    """Return the number of datagrams of `payload` bytes that a train needs to be as long as a burst of `size` bytes.
 
     The result is 1 if two such datagrams are too long for a train.
     """
@@ -143,7 +143,7 @@ class TrainCheck:
         return self._due and self._sent_at is None
 
     def assume_dropped(self, now: float) -> None:
-        """Send datagrams one by one until this path can be checked, because another one drops trains."""
+        """Assume that this path drops trains, because another path does. Send datagrams singly until it is checked."""
         if self.passing:
             self._finish(False, now)
 

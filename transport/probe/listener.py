@@ -77,7 +77,7 @@ class Listener:
         return self._add_to_train(run, request, data) if in_train else [data]
 
     def _add_to_train(self, run: RequestRun, request: Probe, answer: bytes) -> list[bytes]:
-        """Keep an answer until the last one of its train. Then return the train."""
+        """Buffer an answer. Return the whole train of answers once it is complete, otherwise []."""
         if request.received <= 1 or sum(map(len, run.train)) + len(answer) > MAX_BYTES:
             run.train = []
         run.train.append(answer)

@@ -223,9 +223,9 @@ class Prober:
         return SizeSearch(SMALL, min(high, LARGEST), self._is_lossy)
 
     def _make_request(self, kind: int, length: int, wanted: int, position: int = 0, train: int = 0) -> bytes:
-        """Return a request of `length` bytes for an answer of `wanted` bytes.
+        """Return a request of `length` bytes that asks for an answer of `wanted` bytes.
 
-        place, train: the answer's place in a train of this length; 0 if the answer is sent on its own.
+        position, train: the answer's position in a train, and the train's length; 0 if the answer is sent on its own.
         """
         number, self._numbers = self._numbers, self._numbers + 1
         request = Probe(kind, wanted, self.secret.check_id, self.run, number, position, train)

@@ -2,7 +2,7 @@
 
 This is a core as described in transport/core.py. The shell (clusterd/netcheck/probing.py) passes it the datagrams whose
 first byte is FIRST_BYTE. The core answers requests for at most MAX_LISTENERS secrets at a time. Apart from that, it
-keeps state only for the paths that this node measures. A datagram from a stranger costs one lookup.
+keeps state only for the paths that this node measures. A datagram from an unknown sender costs only one lookup.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Tests whether trains of datagrams get through, because data is sent in trains (see transport/link/trains.py).
 
-Each round sends a train and then a single datagram of the same size. If only the single one is answered several times,
-trains are lost. A round without any answer does not count, because the other host may just be busy.
+Each round sends a train and then a single datagram of the same size. If only the single datagram is answered in several
+rounds, the path drops trains. A round without any answer does not count, because the other host may just be busy.
 
-On the return path, the other host sends its answers as a train. Older versions answer one by one, so the result for
-this path is then unknown.
+To test the return path, the other host sends its answers as a train. Older versions answer one by one, which leaves the
+result for the return path unknown.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ filters, but does not fill the buffers of a slow network."""
 
 
 class TrainTest:
-    """Tests one direction.
+    """Tests whether trains of datagrams get through in one direction of a path.
 
     payload: UDP payload size of each datagram, in bytes.
     first:   the number of the first request of this test.

@@ -137,7 +137,7 @@ class KeyExchange:
     def receive(self, pair: Pair, session: PeerSession, message: bytes, settled: bool) -> list[bytes]:
         """Handle one message from the peer and return the answers. Malformed and forbidden messages are counted.
 
-        settled: ignore newer cluster keys.
+        settled: True to refuse cluster keys that are newer than the current one.
         """
         kind = message[0]
         if pair.removed is not None or (

@@ -183,18 +183,20 @@ class Keyring:
             del self._retired[min(self._retired)]
 
     def merge_received(self, generation: int, secret: bytes, in_use: bool) -> bool:
-        """Merge a key received from a member. Return True if the keyring changed.
+        """Merge a key received from a member. Return True if the keyring changed. Never raises.
 
         in_use: the member uses this key for sending.
 
-        Never raises. A key is ignored if its size is invalid, its generation is older or too far ahead for any
-        rotation, or it contradicts a known secret. An abandoned key is ignored too, unless the member uses it, because
-        that member may have completed the rotation.
+        A key is ignored if its size is invalid, its generation is older or implausibly far ahead, or it contradicts a
+        known secret. An abandoned key is ignored too, unless the member uses it, because that member may have completed
+        the rotation.
 
-        If the member uses a newer generation, this node switches to it. It also drops any other loaded but unused keys
-        up to that generation, because they belong to abandoned rotations. If a higher generation is live too, the
-        previously current key is retired. If the member has only loaded the key, it is ignored while another loaded key
-        is not in use here. The member sends it again.
+        If the member uses a newer generation, this node switches to that key. It also drops other loaded but unused
+        keys up to that generation, because they belong to abandoned rotations. If a higher generation is live too, the
+        previously current key is retired.
+
+        If the member has only loaded the key, this node ignores it while it has another loaded but unused key. The
+        member sends the key again later.
         """
         if not 0 <= generation - self._current.generation <= MAX_GENERATION_JUMP:
             return False

@@ -55,8 +55,8 @@ RETRY_MAX: Final = 2.0
 class AuthenticPayload:
     """The payload of an authentic datagram.
 
-    ring:   the datagram was sealed with its sender's key for all peers, not in the session with this node.
-    pieces: the number of datagrams in the train that this one has completed; 0 if it was sealed alone.
+    ring:   the datagram was sealed with the sender key that all peers have, not with a pairwise session key.
+    pieces: if the datagram completed a train, the number of datagrams in that train; otherwise 0.
     """
 
     sender: NodeId
@@ -123,7 +123,7 @@ class PacketProtection:
         return frozenset(self._session_table.pairs)
 
     def cloned_peers(self, now: float) -> list[NodeId]:
-        """Return the peers whose identity two machines use. Do not rely on it: replayed inits have the same effect."""
+        """Return the peers whose identity seems to be used by two machines. Replayed inits can cause false alarms."""
         pairs = self._session_table.pairs
         return [peer for peer in sorted(pairs) if now - pairs[peer].cloned_at < CLONE_MEMORY]
 
@@ -236,16 +236,19 @@ class PacketProtection:
             self.dropped.malformed += 1
 
     def rejection(self, peer: NodeId, now: float) -> Rejection | None:
-        """Return why the peer's recent handshakes failed, or None. Do not rely on it: anyone can cause failures."""
+        """Return why the peer's recent handshakes failed, or None. This is only a hint: anyone can cause failures."""
         pair = self._session_table.pairs.get(peer)
         return pair.last_rejection(now) if pair is not None else None
 
     def seal_ring(self, plaintext: bytes, now: float) -> bytes:
-        """Return a RING datagram that all peers can open. It is 32 bytes longer than `plaintext`."""
+        """Return a RING datagram that all peers can decrypt. It is 32 bytes longer than `plaintext`."""
         return self._sender_key(now).seal(plaintext)
 
     def seal_train(self, frame: bytes, size: int, now: float) -> bytes:
-        """Return consecutive TRAIN datagrams that all peers can open. size: see `piece_size` in sealed_trains.py."""
+        """Encrypt `frame` for all peers and return its TRAIN datagrams, concatenated.
+
+        size: bytes per piece; see `piece_size` in sealed_trains.py.
+        """
         return self._sender_key(now).seal_train(frame, size)
 
     def _sender_key(self, now: float) -> SenderKey:
@@ -316,8 +319,8 @@ class PacketProtection:
     def _is_key_settled(self) -> bool:
         """Return True if this node has quorum and shares its cluster key with another node.
 
-        A node that knows none of the recent keys must then accept this node's key. Its own key may be newer, but come
-        from another cluster or from a removed node.
+        In that case, a peer that knows none of the recent keys must adopt this node's key. The peer's own key may have
+        a newer generation, but it could come from another cluster or from a removed node.
         """
         sessions = (pair.current for pair in self._session_table.pairs.values())
         return self.is_quorate and any(session is not None and not session.restricted for session in sessions)
@@ -457,7 +460,7 @@ class PacketProtection:
     # ---- the interface of a core (transport/core.py)
 
     def poll_transmit(self, now: float) -> SecuritySend | None:
-        """Return the next datagram to send back on the path of a received one, or None."""
+        """Return the next reply datagram, or None. A reply uses the path on which its request arrived."""
         return self.replies.popleft() if self.replies else None
 
     def poll_session(self) -> tuple[NodeId, bytes] | None:

@@ -1,16 +1,18 @@
-"""Cuts a large frame that was sealed in one call into datagrams, and collects them again.
+"""Splits a large encrypted frame into a train of datagrams, and reassembles it at the receiver.
 
-One call of the cipher costs about as much as encrypting 10 kB, so sealing each datagram would take most of the time.
+The frame is sealed (encrypted) as a whole. Each call of the cipher has an overhead equal to encrypting about 10 kB, so
+sealing each datagram separately would take most of the time.
 
     TRAIN datagram   u8 1, u8 6, u8 0, u8 count, u32 key_id, u64 counter, 7 bytes mark, u8 index | piece
-                     the pieces in the order of their indexes are the AES-256-GCM of the frame and its tag;
-                     the first 16 bytes are associated data; the mark is the end of the tag
+                     the pieces, in index order, form the frame's AES-256-GCM ciphertext and tag;
+                     the first 16 bytes are associated data; the mark is the last 7 bytes of the tag
 
-If the kernel delivers all datagrams of a train in one call, `TrainJoiner` turns them into one with the index JOINED.
+If the kernel delivers a whole train in one call, `TrainJoiner` merges it into one datagram with the index JOINED.
 
-A piece is not authentic until its train has been opened. Nobody can guess the mark, so only an attacker who has seen a
-piece can spoil its train. An attacker who knows a key_id can also displace incomplete trains. Both have the effect of
-a lost datagram: the frame is resent in fragments, which are sealed one by one (transport/link/fragments.py).
+A piece is not authenticated until its whole train has been decrypted. Nobody can guess the mark, so only an attacker
+who has seen a piece can corrupt its train. An attacker who knows a key_id can also evict incomplete trains from the
+buffer. Both attacks act like a lost datagram: the frame is resent in fragments, which are sealed one by one
+(transport/link/fragments.py).
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ _BEGINNING: Final = bytes((VERSION, TRAIN))
 def piece_size(frame: int, payload: int) -> int:
     """Return the size of all pieces but the last for a frame of `frame` bytes, or 0 if it is too large for a train.
 
-    payload: the most bytes in a datagram. Nearly all trains use all of them, which `TrainJoiner` handles fastest.
+    payload: the maximum datagram size in bytes. Nearly all trains use this size, which `TrainJoiner` handles fastest.
     """
     total, size = frame + TAG, payload - HEAD
     while 0 < total % size < MIN_PIECE:
@@ -49,7 +51,7 @@ def piece_size(frame: int, payload: int) -> int:
 
 
 def make_train(associated: bytes, sealed: bytes, size: int) -> bytes:
-    """Return the datagrams of a sealed frame, one after the other, with pieces of `size` bytes."""
+    """Split a sealed frame into pieces of `size` bytes, and return their datagrams, concatenated."""
     name = associated + sealed[-_MARK:]
     parts: list[bytes] = []
     for index in range(associated[3]):
@@ -60,7 +62,7 @@ def make_train(associated: bytes, sealed: bytes, size: int) -> bytes:
 
 
 class TrainJoiner:
-    """Joins the datagrams of a whole train in a receive buffer, without a step for each of them."""
+    """Merges a complete train in the receive buffer into one datagram, without looping over its datagrams."""
 
     __slots__ = ("_buffer", "_pieces", "_segment", "_view")
 
@@ -91,9 +93,9 @@ class TrainJoiner:
 
 
 class IncompleteTrain:
-    """The pieces of one train that have arrived.
+    """The pieces of one train that have arrived so far.
 
-    name: the first bytes of all its datagrams.
+    name: the header bytes that all datagrams of the train share.
     """
 
     __slots__ = ("missing", "name", "pieces", "size")
@@ -114,9 +116,9 @@ class TrainCollector:
         self._trains: list[IncompleteTrain] = []  # the newest first
 
     def add_piece(self, datagram: bytes) -> bytes | memoryview | None:
-        """Return the sealed frame if this datagram completes it, else None. Raises WireError if it cannot be a piece.
+        """Store a piece. Return the sealed frame once it is complete, else None. Raises WireError for an invalid piece.
 
-        datagram: at least HEAD + MIN_PIECE bytes. A second one with the same index is ignored.
+        datagram: at least HEAD + MIN_PIECE bytes. A datagram whose index was already received is ignored.
         """
         index = datagram[_INDEX]
         if index == JOINED and datagram.endswith(datagram[ASSOCIATED:_INDEX]):

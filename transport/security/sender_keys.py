@@ -175,7 +175,7 @@ class PeerKeys:
         return [key for key in self.table.values() if key.sender == sender]
 
     def is_outdated(self, sender: NodeId, key_id: int, incarnation: int) -> bool:
-        """Return True if the sender's process already uses a later key, so the message carrying this one was delayed.
+        """Return True if `key_id` arrived late: it is not installed, and the sender's process uses a later key.
 
         Installing such a key again would give it an empty replay window, and replayed packets would be accepted.
         """

@@ -153,9 +153,11 @@ class PeerSession:
         """Return True if this new session replaces `other`, the current one. Both sides get the same result.
 
         A new incarnation always wins. Otherwise, if the cluster keys differ, an unrestricted session wins, then the one
-        with the higher generation. If two handshakes crossed, the one started by the node with the lower id wins;
-        otherwise, the newer session wins. With the same key, only the newer one may be restricted, because the key has
-        retired here in between. The peer may not know that.
+        with the higher generation. If both nodes started a handshake at once, the one from the lower node id wins;
+        otherwise, the newer session wins.
+
+        Restriction is ignored if the keys are equal. The newer session is then restricted only because this node has
+        retired the key in the meantime, which the peer may not know.
         """
         if self.incarnation != other.incarnation:
             return True
@@ -269,12 +271,15 @@ class Pair:
         return f"Pair(peer={self.peer}, current={self.current!r})"
 
     def reject(self, reason: Rejection, now: float) -> None:
-        """Record why a handshake failed. With a wrong identity, handshakes with the right cluster key fail too."""
+        """Record why a handshake failed.
+
+        A recent identity failure takes precedence, because a wrong identity also makes the cluster key check fail.
+        """
         if reason is Rejection.IDENTITY or self.last_rejection(now) is not Rejection.IDENTITY:
             self._rejection = reason, now
 
     def last_rejection(self, now: float) -> Rejection | None:
-        """Return why the last handshake failed, or None if that was a while ago."""
+        """Return why the last handshake failed, or None if none has failed within REJECTION_LIFE seconds."""
         return self._rejection[0] if now - self._rejection[1] < REJECTION_LIFE else None
 
     def sessions(self) -> list[PeerSession]:
@@ -300,11 +305,11 @@ class Pair:
         return any(s.incarnation == incarnation and stamp <= s.stamp for s in self.pending.values())
 
     def on_init(self, incarnation: int, stamp: int, now: float) -> None:
-        """Detect a clone: one process uses the current session while another one keeps starting handshakes.
+        """Detect a cloned peer: one process uses the current session while another one keeps starting handshakes.
 
-        A process that replaced the previous one has a new incarnation too, but then the previous one is silent.
+        A restarted peer also has a new incarnation, but in that case the previous process is silent.
 
-        stamp: the stamp of the init. It must be higher than the last one, because a datagram may be replayed.
+        stamp: the stamp of the init. The init counts only if its stamp has increased, because inits can be replayed.
         """
         if self.current is None or incarnation == self.current.incarnation:
             return

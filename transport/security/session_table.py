@@ -62,9 +62,9 @@ class SecuritySend:
 
 
 class SessionTable:
-    """Holds the pair for each peer, and all sessions by index.
+    """Holds the state for each peer (a `Pair`), and all sessions by index.
 
-    Invariant between calls: every session in the table belongs to a pair.
+    Invariant between calls: every session in the table belongs to a `Pair`.
     """
 
     def __init__(

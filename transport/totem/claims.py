@@ -1,6 +1,7 @@
-"""Chooses the reference value for the progress claims in the token, so that no single claim can suppress the others.
+"""Chooses the reference value against which the token encodes the members' progress values (*claims*).
 
-The encoding is described in docs/internals/totem-protocol.md under "Token".
+The choice ensures that one extreme claim cannot push the others out of range. The encoding is described in
+docs/internals/totem-protocol.md under "Token".
 """
 
 from __future__ import annotations

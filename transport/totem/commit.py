@@ -1,8 +1,8 @@
 """Passes the commit token around the new ring.
 
-In the first round, each member adds the state of its old ring. From then on, it accepts that ring's messages only
-through recovery. In the second round, each member reads all entries and starts recovery. The commit token is resent
-until there is evidence that the successor has received it.
+In the first round, each member adds the state of its old ring. From then on, the member accepts the old ring's messages
+only through recovery. In the second round, each member reads all entries and starts recovery. The commit token is
+resent until there is evidence that the successor has received it.
 """
 
 from __future__ import annotations

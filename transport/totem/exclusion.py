@@ -21,11 +21,11 @@ from transport.totem.views import Views
 
 @dataclass(slots=True)
 class ExclusionTime:
-    """T_excl, the time in seconds to wait for a silent node.
+    """The exclusion time (T_excl): how many seconds to wait before a silent node may be excluded from the ring.
 
-    A reduction takes full effect with a delay, because earlier verdicts may be valid for up to 0.8 of the longer time.
+    A reduction is delayed, because quorum leases granted earlier may be valid for up to 0.8 of the old time.
 
-    longer: the time before the reduction.
+    longer: the exclusion time before the reduction.
     until:  when `longer` ceases to apply.
     """
 
@@ -34,11 +34,11 @@ class ExclusionTime:
     until: float = -inf
 
     def extend(self, seconds: float) -> None:
-        """Increase the time at once. A shorter time has no effect."""
+        """Raise the exclusion time to `seconds` at once. Do nothing if it is already at least that long."""
         self.current = max(self.current, seconds)
 
     def reduce(self, seconds: float, now: float) -> None:
-        """Reduce the time, because new verdicts expire sooner. A longer time has no effect."""
+        """Lower the exclusion time to `seconds`, because new leases expire sooner. Never raise it."""
         if seconds < self.current:
             self.longer = max(self.current, self.longer if now < self.until else 0.0)
             self.until = now + self.longer
@@ -46,7 +46,10 @@ class ExclusionTime:
 
 
 class Echoes:
-    """Records when this node last echoed each of the other nodes, and which incarnation it echoed (None if unknown)."""
+    """Records when this node last echoed each other node, that is, sent something that may renew its quorum lease.
+
+    The incarnation of the echoed node is recorded too (None if unknown).
+    """
 
     __slots__ = ("_last",)
 

@@ -31,7 +31,7 @@ SUSPENSION_MAX = 60.0
 
 
 class SuspendedNodes:
-    """Tracks the nodes omitted from this node's row because they are reachable but did not agree on a ring in time."""
+    """Tracks the nodes that this node reports as unreachable because they did not agree on a ring in time."""
 
     __slots__ = ("_count", "_until")
 
@@ -42,7 +42,7 @@ class SuspendedNodes:
     def suspend(self, node: NodeId, base: float, now: float, longest: float = SUSPENSION_MAX) -> bool:
         """Suspend a node for `base` seconds. The period doubles each time, up to `longest`.
 
-        Return True the 1st, 2nd, 4th, 8th ... time, when it should be logged.
+        Return True if the suspension should be logged, which is the case for the node's 1st, 2nd, 4th, 8th and so on.
         """
         count = self._count[node] = self._count.get(node, 0) + 1
         self._until[node] = now + min(base * 2 ** min(count - 1, 16), longest)
@@ -73,7 +73,7 @@ class SuspendedNodes:
 
 
 class Gather:
-    """The gather phase. `clique` is this node's offer."""
+    """The gather phase, in which nodes agree on a new ring. `clique` holds the members that this node proposes."""
 
     __slots__ = (
         "_all_at",
@@ -137,10 +137,10 @@ class Gather:
         self.join_at = min(self.join_at, self._all_at)
 
     def take_join_targets(self, others: tuple[NodeId, ...], now: float) -> tuple[NodeId, ...]:
-        """Return the nodes that get the join that is due, and schedule the next one.
+        """Return the recipients of the join message that is due, and schedule the next one.
 
-        In a large cluster, most repetitions go only to the representative, which needs every offer, and to the last few
-        nodes that have not agreed. All others would read them while the commit token waits.
+        In a large cluster, most repeated joins go only to the representative, which needs every offer, and to the last
+        few nodes that have not agreed. Any other node would spend time reading them and so delay the commit token.
         """
         ctx, gap = self._ctx, join_gap(self._ctx)
         to_all = now >= self._all_at or not gap
@@ -181,5 +181,8 @@ class Gather:
         return min(self.changed_at + timeout, max(self.started + 3 * timeout, self.changed_at + timeout / 4))
 
     def _consensus_timeout(self) -> float:
-        """Return the consensus timeout, plus the time for which the pace may delay a row and then an offer."""
+        """Return the consensus timeout, plus the time by which rate limiting (pace.py) may delay two joins.
+
+        The first join reports changed reachability, and the second the resulting offer.
+        """
         return self._ctx.config.consensus + 2 * join_gap(self._ctx)

@@ -34,7 +34,7 @@ class HoldDowns:
         self._interrupted.pop(node, None)
 
     def on_failed(self, node: NodeId, reachable: bool, now: float) -> float:
-        """Record that a member was lost without having left. Return the length of its hold-down in seconds."""
+        """Record that a member failed instead of leaving cleanly. Return its hold-down time in seconds."""
         if now - self._joined_at.pop(node, now) >= FORGET:
             self._failures.pop(node, None)
         self._failures[node] = self._failures.get(node, 0) + 1
@@ -44,9 +44,9 @@ class HoldDowns:
         return self.seconds(node)
 
     def on_reachable(self, node: NodeId, now: float, tolerated: float = 0.0) -> None:
-        """Start a node's hold-down, because it has become reachable.
+        """Start a node's hold-down timer, because the node has become reachable.
 
-        Continue the interrupted one if the node was unreachable for at most `tolerated` seconds.
+        If the node was unreachable for at most `tolerated` seconds, resume its previous timer instead.
         """
         since, until = self._interrupted.pop(node, (now, 0.0))
         if not until or now - since > tolerated:

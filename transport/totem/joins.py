@@ -45,8 +45,8 @@ class View:
     """The state that a node reports about itself.
 
     incarnation: a random number that identifies its process.
-    birth:       the ring seq reserved on disk when the process started, capped at 32 bits. A process that has been in a
-                 ring has reserved more, so an incarnation with a higher birth started later. An equal or lower birth
+    birth:       the ring seq that was reserved on disk when the process started, capped at 32 bits. Joining a ring
+                 raises that number, so an incarnation with a higher birth started later. An equal or lower birth
                  proves nothing, because the disk may have been lost.
     stamp:       increases whenever the reported state changes.
     row:         the nodes it can reach in both directions.
@@ -70,10 +70,10 @@ class View:
 
 @dataclass(slots=True)
 class Join:
-    """A join message, as described at the top of this module.
+    """A join message, which carries its sender's view of the cluster and the ring members that it proposes.
 
     max_seq: the highest ring seq the sender has seen.
-    clique:  sorted node ids.
+    clique:  sorted ids of the proposed members, or of the current members if the sender is not gathering.
     """
 
     sender: NodeId

@@ -180,7 +180,7 @@ class Membership:
         self.update_row(now)
 
     def on_key_exchanged(self, peer: NodeId, now: float) -> None:
-        """Clear the recorded failures of a node outside the ring. Without the key, no ring could include it."""
+        """Clear the recorded failures of a node outside the ring, because the missing sender key explains them."""
         if peer in self._current_incarnations():
             return
         self._clear_failures(peer)
@@ -192,7 +192,7 @@ class Membership:
     def set_self_sufficient(self, sufficient: bool, now: float) -> None:
         """Record whether the members of the current ring have a quorum and a data majority without any other node.
 
-        Only such a ring counts the failures of lost members: in a minority, all others seem to have failed.
+        Only such a ring counts lost members as failed. To a minority, all other nodes would appear to have failed.
         """
         sufficient = sufficient and isinstance(self.phase, Operational)
         if sufficient:
@@ -207,10 +207,10 @@ class Membership:
             self.update_row(now)
 
     def withdraw(self, now: float) -> None:
-        """Leave the ring for a while: this node does not receive the ring's messages, which holds up all members.
+        """Leave the ring temporarily, because this node is not receiving its messages and so stalls all members.
 
-        An empty row makes the others form a ring without this node. If they have a quorum, they hold it down for longer
-        each time (hold_downs.py). If they need its vote, it must return soon.
+        This node reports that it reaches no one, so the others form a ring without it. If they have a quorum, they keep
+        it out for longer each time (hold_downs.py). If they need its vote, it must return soon.
         """
         ctx = self.ctx
         self.suspended.clear_nodes((ctx.me,))
@@ -232,9 +232,9 @@ class Membership:
         self.merging.clear_failures(node)
 
     def update_row(self, now: float) -> None:
-        """Update this node's row of reachable nodes, and publish it if it has changed.
+        """Update the set of nodes that this node reports as reachable (its row), and publish any change.
 
-        Suspended nodes are excluded, and so are those held down. The row is empty while no ring can contain this node.
+        Suspended and held-down nodes are omitted. The set is empty while this node cannot join any ring.
         """
         suspended = self.suspended.nodes()
         row = self.reachable.intersection(self.ctx.nodes) - {self.ctx.me} - suspended
@@ -263,7 +263,7 @@ class Membership:
             self.merging.evaluate_cliques(self.phase.ring.members, now)
 
     def send_announcements(self, now: float) -> None:
-        """Announce changed rows, send merge detection messages, and gather if a merge is due."""
+        """Announce reachability changes, send merge detection messages, and start gathering if a merge is due."""
         phase = self.phase
         assert isinstance(phase, Operational)
         held_down = self.hold_downs.nodes() if self.may_hold_down else frozenset()
@@ -370,9 +370,9 @@ class Membership:
         self.advance_gather(now)
 
     def _suspend(self, nodes: list[NodeId], clique: tuple[NodeId, ...], now: float) -> bool:
-        """Suspend nodes of a clique that did not form a ring in time. Return True if this should be logged.
+        """Suspend nodes that did not agree on a ring in time. Return True if the suspension should be logged.
 
-        The period does not become longer if the others have no majority without these nodes.
+        Repeated suspensions grow longer only if the rest of `clique` has a majority without these nodes.
         """
         base = self.ctx.config.consensus
         longest = SUSPENSION_MAX if self.ctx.has_majority(set(clique).difference(nodes)) else base
@@ -525,9 +525,9 @@ class Membership:
         return operational
 
     def _record_losses(self, left: tuple[NodeId, ...], joined: tuple[NodeId, ...], now: float) -> None:
-        """Record which members the new ring has lost without an announcement, and which it has gained.
+        """Record which members the new ring has lost without notice, and which it has gained.
 
-        A node that could not be added has also interrupted the others, so it counts as lost.
+        A node that failed to join also counts as lost, because the attempt interrupted the other members.
         """
         for node in self.merging.missed_nodes(self.members).union(left):
             view = self.views.table.get(node)
@@ -540,7 +540,7 @@ class Membership:
     def forget_nodes(self, nodes: list[NodeId]) -> bool:
         """Delete nodes that are no longer configured. Return True if any of them is in the current or next ring.
 
-        Their echoes are kept, because a removed node may rely on its quorum verdict until the verdict expires.
+        Their echo times (exclusion.py) are kept, because a removed node may rely on its quorum lease until it expires.
         """
         for node in nodes:
             self.views.forget_node(node)

@@ -142,10 +142,10 @@ class MergeDetection:
         self._announce_at = earliest(self._announce_at, now + self._announce_delay())
 
     def _announce_delay(self) -> float:
-        """Return the seconds before this node's view is announced.
+        """Return the seconds to wait before announcing this node's view.
 
-        A node that reaches exactly the members has no urgent news. In a large ring, such announcements are spread over
-        some time. Otherwise, all members would send them together with their messages for the barrier and the store.
+        The announcement is not urgent if this node reaches exactly the ring's members. In a large ring, it then gets a
+        random delay. Otherwise, all announcements would coincide with the messages of the sync barrier and the store.
         """
         gap = join_gap(self._ctx)
         if not gap or self._views.own.row | {self._ctx.me} != self._inside:
@@ -197,7 +197,7 @@ class MergeDetection:
             self._merge_at = max(self._merge_at, failure.not_before)
 
     def _offered_since(self, failure: _Failure, clique: tuple[NodeId, ...], now: float) -> bool:
-        """Return True if one of the outsiders has started gathering for exactly this ring since the failure.
+        """Return True if a node outside the ring has proposed exactly `clique` since the failed merge.
 
         Such a node will not wait long, so the merge should not be delayed.
         """

@@ -178,9 +178,9 @@ class Token:
 
 @dataclass(slots=True)
 class Want:
-    """A member's request for the resting token, sent when it has messages to multicast.
+    """A member's request for the idle token, sent when the member has messages to multicast.
 
-    A want may be sent more than once. Members of other rings ignore it.
+    The request may be sent more than once. Members of other rings ignore it.
 
     token_seq: the token_seq of the last token that the sender had. It shows the holder whether the token has visited
                the sender since then.
@@ -202,7 +202,7 @@ class Want:
 
 @dataclass(slots=True)
 class ProgressReport:
-    """A member's aru and claim, sent while the token rests at another member.
+    """A member's aru (all-received-up-to seq) and progress claim, sent while another member holds the idle token.
 
     The values never decrease, so a lost report is harmless.
     """

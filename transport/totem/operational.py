@@ -1,14 +1,15 @@
-"""Runs an operational ring: passes the token or lets it rest, requests it, reports progress and delivers messages.
+"""Runs an operational ring: passes, holds and requests the token, reports progress and delivers messages.
 
 The token circulates while any member has something to send, and for another LINGER seconds if members are replying to
-each other's messages. Otherwise, it rests at the last sender, which can multicast new messages immediately.
+each other's messages. Otherwise, the last sender holds it (a *rest*) and can multicast new messages immediately.
 
-A rest ends after QUIET seconds without new messages, when another member requests the token (a *want*), when half of
-the window is used, or after at most `hold` seconds. Messages that all members have reported no longer count towards the
-window, so a single sender of large messages rarely has to wait for a round of the token.
+A rest ends after QUIET seconds without new messages, or after `hold` seconds at most. It also ends when another member
+requests the token (a *want*), or when half of the flow control window is used. Messages that all members have
+acknowledged no longer count towards the window. A single sender of large messages therefore rarely has to wait for a
+token rotation.
 
-Rests are short while any message is not stable or any claim lags, but they grow longer if rotations bring nothing new.
-On an idle ring, each rest lasts `hold` seconds, followed by one round of the token, which renews the quorum leases.
+Rests are short while some member lacks a message or lags in its progress claim. They grow longer if rotations change
+nothing. On an idle ring, each rest lasts `hold` seconds and is followed by a rotation, which renews the quorum leases.
 """
 
 from __future__ import annotations
@@ -108,7 +109,7 @@ class Operational:
     def on_mcast(self, flags: int, size: int, now: float) -> None:
         """Schedule a progress report after a new multicast of `size` bytes, in case the token does not arrive soon.
 
-        The sender needs the report at once if the multicast is safe, or if it has used half of its visit.
+        The sender needs the report at once if it requested safe delivery, or has sent half of its per-visit limit.
         """
         self._unreported_bytes += size
         if 2 * self._unreported_bytes >= self.ring.config.max_visit_bytes and not (flags & CUT or self._busy):
@@ -145,7 +146,7 @@ class Operational:
             self._shorten_rest(now, news)
 
     def set_claim(self, value: int | None, waiting: tuple[NodeId, ...], now: float) -> None:
-        """Set this member's own claim, and report it at once if only a few members are waiting for it."""
+        """Set this member's progress claim. If only a few members are waiting for it, send it to them directly."""
         ring = self.ring
         ring.my_claim = value
         ring.update_own_entries()
@@ -165,7 +166,7 @@ class Operational:
     # The token
 
     def advance(self, now: float) -> None:
-        """Continue the token's visit or rest, or send a want or report that is due."""
+        """Process the token if this member has it. Otherwise, send any token request or progress report that is due."""
         ring = self.ring
         if ring.arrived is not None:
             self._start_visit(now)
@@ -203,7 +204,7 @@ class Operational:
         self.continue_visit(now >= self._others_until, now)
 
     def continue_visit(self, alone: bool, now: float) -> None:
-        """Continue a visit after Ring.start_visit().
+        """Send waiting messages after Ring.start_visit(), then forward the token or hold it.
 
         alone: True unless other members are sending messages in quick succession.
         """
@@ -257,16 +258,16 @@ class Operational:
         return ring.stable < token.seq or any(claim is not None and claim < ring.head for claim in ring.claims)
 
     def _has_news(self) -> bool:
-        """Return True if there may be news for other members since the token was last forwarded.
+        """Return True if the token may have new information for other members since it was last forwarded.
 
-        News is either a changed claim or progress on a safe multicast that was not stable at that time. Members cannot
-        deliver such a multicast until they know that it is stable.
+        That is either a changed progress claim, or a safe multicast that was not yet stable (received by all members).
+        Members cannot deliver a safe multicast until they know that it is stable.
         """
         _, arus, claims = self._last_forwarded
         return self.ring.claims != claims or self.ring.safe_seq > min(arus, default=0)
 
     def _continue_rest(self, now: float) -> None:
-        """Send new messages immediately while the token rests here, and end the rest when it is due."""
+        """Send new messages immediately while this member holds the token, and forward the token when it is due."""
         ring, backlog = self.ring, self._ctx.backlog
         token = ring.held
         assert token is not None
@@ -290,7 +291,10 @@ class Operational:
             ring.flush()
 
     def _is_last_of_rest(self, now: float) -> bool:
-        """Return True if the token should leave with the messages just ordered. It may then be back for the next."""
+        """Return True if the token should be forwarded right after the messages that were just ordered.
+
+        It may then return in time for this member's next message.
+        """
         window = self.ring.config.window_bytes
         return (
             2 * self.ring.visit_bytes >= window
@@ -324,10 +328,10 @@ class Operational:
         self._log_lag(now)
 
     def _shorten_rest(self, now: float, news: bool) -> None:
-        """End the rest early, because other members should get new information soon.
+        """Schedule the held token to be forwarded earlier, because other members should get new information soon.
 
-        news: True if others may be waiting for the information. If one of them has sent something recently, the rest
-              ends soon even if this member still has messages to send.
+        news: True if others may be waiting for the information. If one of them has sent something recently, the token
+              is forwarded soon even if this member still has messages to send.
         """
         self._quiet = self._quiet_time()
         if news and now - self._others_at < SHARE_DELAY:
@@ -344,14 +348,14 @@ class Operational:
         return min(max(QUIET, 2 * self._sending_interval), QUIET_MAX)
 
     def _expected_return(self) -> float:
-        """Return the time by which a circulating token would have returned. After that, it is probably resting."""
+        """Return the time by which a circulating token would be back. After that, another member probably holds it."""
         sent = self.ring.forwarded_at
         return sent + 1.5 * self._rotation + 0.0002 if sent is not None else 0.0
 
     def _earliest_want(self) -> float:
-        """Return the earliest time at which a want may be sent.
+        """Return the earliest time at which this member may request the token.
 
-        The want should reach the last sender together with the token, so that the token does not rest there.
+        The request should reach the last sender together with the token, so that this sender does not hold the token.
         """
         ring = self.ring
         sent, holder = ring.forwarded_at, ring.last_sender()
@@ -430,7 +434,7 @@ class Operational:
             self._ctx.log.warning(f"membership: lagging members are slowing down all others: {lagging}")
 
     def next_timeout(self, now: float) -> float | None:
-        """Return when the rest ends or the next want or report is due, or None if nothing is scheduled."""
+        """Return when the held token must be forwarded or the next token request or report is due; None if never."""
         if not self.ring.others:
             return now if self._ctx.backlog else None
         if self.ring.held is not None:

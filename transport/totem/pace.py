@@ -1,8 +1,9 @@
 """Limits how often a node of a large cluster sends joins and searches for cliques.
 
-Every node reads the join of every other node, and a join has a row for each node. While many nodes start, rows change
-all the time. If every change were sent at once, reading would delay the pings, paths would go down, and more rows would
-change. A delayed join contains all changes so far, so it loses nothing. Small clusters have no limit.
+Every node reads the join of every other node, and each join lists what every node can reach. While many nodes start,
+reachability changes all the time. If every change were sent at once, reading the joins would delay the pings. Paths
+would then go down and cause more changes. A delayed join contains all changes so far, so no information is lost. Small
+clusters have no limit.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ GAP_MAX = 10.0  # `join` intervals
 
 
 def join_gap(ctx: RingContext) -> float:
-    """Return the least average number of seconds between two joins of this node."""
+    """Return the minimum average interval between this node's joins, in seconds."""
     return ctx.config.join * min(GAP_PER_NODE * max(0, len(ctx.nodes) - FEW), GAP_MAX)
 
 
@@ -32,7 +33,7 @@ class JoinPace:
         self._full_at = -inf
 
     def earliest(self, wanted: float) -> float:
-        """Return the first time from `wanted` on at which a join may be sent."""
+        """Return the earliest time, at or after `wanted`, at which a join may be sent."""
         return max(wanted, self._full_at - (self._burst - 1) * join_gap(self._ctx))
 
     def on_sent(self, now: float) -> None:

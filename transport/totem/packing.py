@@ -107,7 +107,7 @@ class Backlog:
         return flags, parts
 
     def take_completed(self) -> Submitted | None:
-        """Return the split message whose last piece begins the latest body, or None. Each is returned once."""
+        """Return the split message that the latest multicast body completed, or None. Each is returned only once."""
         completed, self._completed = self._completed, None
         return completed
 
@@ -136,7 +136,7 @@ class Unpacker:
         """Return the messages that this multicast completes, in order.
 
         start:  the offset of the body in the frame.
-        joined: returned instead of the split message that ends here, so that its sender need not join the pieces.
+        joined: the original of this node's own split message that ends here. It is returned to avoid reassembling it.
 
         If the body is malformed, the messages before the damage are still returned, and the error is counted. Every
         member has the same bytes, so every member gets the same messages.

@@ -243,11 +243,11 @@ def unpack_obligations(bits: int, members: tuple[NodeId, ...]) -> set[NodeId]:
 
 
 def is_contradictory(entry: Entry, old: Installed, entries: list[Entry]) -> bool:
-    """Return True if an entry for this node's last ring contains an impossible state.
+    """Return True if a commit token entry reports an impossible state for this node's last ring.
 
-    A valid entry comes from a member of that ring with the same incarnation. It covers everything released here,
-    because all members had those messages, and its highest seq is at most SPAN above this node's aru. Its `stable` does
-    not exceed the aru of any transitional member.
+    A valid entry comes from a member of that ring with the same incarnation. Its aru includes every message that this
+    node has released, because all members had those messages. Its highest seq is at most SPAN above this node's aru.
+    Its `stable` does not exceed the aru of any transitional member.
     """
     if entry.old_ring != old.ring_id:
         return False

@@ -187,15 +187,15 @@ class Ring:
         """The last rotation's exact duration, or None if the token may have rested longer than its counter can show."""
 
     def configure(self, config: TotemConfig) -> None:
-        """Apply new settings. They do not lengthen the rests until the next `limit_rest`."""
+        """Apply new settings. A longer token hold time takes effect only at the next call of `limit_rest`."""
         self.config = config
         self.hold = min(self.hold, config.hold)
         self.window.limit = max(LIMIT_LEAST, LIMIT_WINDOWS * config.window_bytes)
 
     def limit_rest(self, exclusion: float) -> None:
-        """Limit the token's rests, because a member excludes nodes after `exclusion` seconds.
+        """Limit how long an idle token may be held, given that a member excludes nodes after `exclusion` seconds.
 
-        Quorum verdicts on this ring expire correspondingly sooner, and each token rotation renews them.
+        A shorter exclusion time makes the quorum leases expire sooner, and each token rotation renews them.
         """
         self.hold = min(self.config.hold, LONGEST_REST * exclusion)
 
@@ -271,9 +271,9 @@ class Ring:
         return True
 
     def start_visit(self, now: float) -> None:
-        """Start the received token's visit.
+        """Start processing the received token.
 
-        Merge the token's state, resend the multicasts it requests, and request those missing here.
+        Merge the token's state, resend the multicasts that it requests, and request the multicasts missing here.
         """
         token = self.arrived
         assert token is not None
@@ -300,7 +300,7 @@ class Ring:
         self._previous_seq = token.seq
 
     def _measure_rotation(self, token: Token, now: float) -> None:
-        """Measure the time since the token was forwarded, excluding its rests at other members."""
+        """Measure the time since the token was forwarded, excluding the time for which other members held it."""
         if self.forwarded_at is None:
             return
         away = now - self.forwarded_at
@@ -427,7 +427,10 @@ class Ring:
         )
 
     def multicast(self, source: Source) -> int:
-        """Number and store as many messages from `source` as flow control allows. Return the number of multicasts."""
+        """Assign seqs to as many messages from `source` as flow control allows, and store them for sending.
+
+        Return the number of multicasts.
+        """
         token = self.held
         assert token is not None
         limit = self.allowance(source.waiting)
@@ -462,7 +465,7 @@ class Ring:
         return sent
 
     def flush(self) -> None:
-        """Send the numbered multicasts but keep the token."""
+        """Send the multicasts that `multicast` has prepared, but keep the token."""
         others = self.others
         if others:
             self._record_burst(False)
@@ -520,7 +523,7 @@ class Ring:
         self.resend_at = now + self.config.token_retransmit
 
     def last_sender(self) -> NodeId:
-        """Return the sender of the latest multicast, where an idle token rests, or 0 if unknown."""
+        """Return the sender of the latest multicast, or 0 if unknown. That member holds the token while it is idle."""
         return self._top_sender if self._top_seq == self.seq else 0
 
     def _check(self) -> None:

@@ -114,9 +114,9 @@ class Srp:
         return len(self._ctx.backlog)
 
     def resent_total(self) -> int:
-        """Return how many frames from or through this node had to be resent so far, because a member lacked them.
+        """Return how many frames this node has resent so far, plus its own frames that other members resent.
 
-        A large ring also resends tokens that are merely slow, so only some of them count.
+        A large ring also resends tokens that are merely slow, so only one in SLOW_TOKENS resent tokens counts there.
         """
         stats = self._ctx.stats
         slow = SLOW_TOKENS if len(self._ctx.nodes) > MANY_NODES else 1
@@ -146,7 +146,7 @@ class Srp:
         )
 
     def hold_down_seconds(self, node: NodeId) -> float:
-        """Return how long a node that keeps failing must be reachable before this ring admits it; 0 for any other."""
+        """Return the seconds that a repeatedly failing node must be reachable to rejoin; 0 for other nodes."""
         membership = self._membership
         outside = membership.may_hold_down and node not in membership.members
         return membership.hold_downs.seconds(node) if outside else 0.0
@@ -183,7 +183,7 @@ class Srp:
         return self._ctx.backlog.waiting
 
     def set_progress(self, value: int | None, waiting: tuple[NodeId, ...] = ()) -> None:
-        """Set this node's claim on the current ring.
+        """Set the progress value (claim) that this node reports to the members of the current ring.
 
         The value must never decrease. None means no claim, which is the state at the start of each ring.
 
@@ -200,7 +200,7 @@ class Srp:
         return self._membership.views.own.primary
 
     def set_primary(self, members: tuple[NodeId, ...], now: float) -> None:
-        """Record that a primary with these members has opened in the current ring. Clique selection prefers them."""
+        """Record that `members` form the store's primary in the current ring. Later rings prefer these members."""
         self._check_overdue(now)
         own = self._membership.views.own
         if self._running and self._ctx.me in members and own.primary != self.ring_id:
@@ -219,7 +219,7 @@ class Srp:
             self._membership.set_self_sufficient(sufficient, now)
 
     def set_withdrawn(self, withdrawn: bool, now: float) -> None:
-        """Set whether this node stays in a ring of its own. To the other nodes, it then seems to reach none of them."""
+        """Set whether this node isolates itself in a ring of its own, by reporting that it reaches no other node."""
         self._check_overdue(now)
         self._on_input()
         membership = self._membership
@@ -230,7 +230,7 @@ class Srp:
                 membership.enter_gather("this node gives way", now)
 
     def set_impaired(self, impaired: bool, now: float) -> None:
-        """Set whether this node is unable to work. It then loses ties in the choice of cliques."""
+        """Set whether this node is unable to work. If so, it loses ties when the members of a new ring are chosen."""
         self._check_overdue(now)
         self._on_input()
         self._impaired = impaired
@@ -241,7 +241,10 @@ class Srp:
 
     @property
     def _weight(self) -> int:
-        """The votes that this node has in the choice of cliques. A flag would be lost on earlier versions."""
+        """This node's votes when the members of a new ring are chosen: one less while it is impaired.
+
+        Impairment is expressed in votes because earlier versions would drop a separate flag.
+        """
         return max(0, self._ctx.nodes[self._ctx.me] - self._impaired)
 
     def set_frame_budget(self, size: int) -> None:
@@ -329,15 +332,19 @@ class Srp:
             membership.publish_view(now)
 
     def extend_exclusion(self, seconds: float, now: float) -> None:
-        """Wait this long for silent nodes at first, because verdicts may depend on the previous process's answers."""
+        """Temporarily wait at least `seconds` before excluding silent nodes.
+
+        Other nodes may still hold quorum leases that this node's previous process renewed.
+        """
         exclusion = self._membership.exclusion
         exclusion.extend(seconds)
         exclusion.reduce(self._ctx.config.token, now)
 
     def set_exclusion_times(self, shortest: float, longest: float, now: float) -> None:
-        """Adapt to the members' exclusion times. Verdicts expire within the shortest one.
+        """Adapt the token hold time and this node's exclusion time to the members' exclusion times.
 
-        No verdict on this ring can still depend on a time above the longest one.
+        shortest: the members' shortest exclusion time in seconds. Quorum leases expire within this time.
+        longest:  the members' longest exclusion time. No lease on this ring still depends on a longer one.
         """
         membership = self._membership
         if isinstance(phase := membership.phase, Operational):
@@ -437,14 +444,17 @@ class Srp:
         self.is_quiet = self._due_known = False
 
     def advance(self, now: float) -> None:
-        """Process a received token, and new messages if the token rests here, unless frames are waiting to be sent."""
+        """Process a received token, or order new messages if the token is held here.
+
+        Do nothing while frames are waiting to be sent.
+        """
         if not self._ctx.out and self._running:
             self._check_overdue(now)
             self._on_input()
             self._advance(now)
 
     def poll_transmit(self, now: float) -> Send | None:
-        """Return the next frame to send, or None. This includes `advance`."""
+        """Call `advance`, then return the next frame to send, or None."""
         self.advance(now)
         out = self._ctx.out
         if out:

@@ -5,14 +5,15 @@ directly or through other nodes. Within an incarnation, the higher stamp wins. O
 later birth wins (see joins.View).
 
 If the births do not show which incarnation is later, the result depends on the source:
+
 - In messages from the node itself, the new incarnation wins if it keeps sending for RESTART_DELAY seconds while the
   other one is silent. A late datagram therefore cannot make a dead process count as running.
 - In reports from other nodes, the incarnation with the more recent message wins.
 
-If two machines use this node's identity, the others accept only one of them. The other one learns it from their joins:
-they contain a view of this node that comes from another incarnation. It cannot come from an earlier process of this
-machine if that process would have had to reserve higher ring numbers than this one found on disk (ring_seq_reserve.py).
-Joins that an attacker has recorded or delayed therefore prove nothing.
+If two machines use the same identity, the other nodes accept only one of them. The rejected machine detects this when
+their joins describe its node with a different incarnation. That incarnation must have reserved higher ring numbers than
+this process found on disk (ring_seq_reserve.py), which rules out an earlier process of the same machine. Joins that an
+attacker has recorded or delayed therefore cannot cause a false detection.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _CliqueInput = tuple[int, tuple[NodeId, ...], tuple[NodeId, ...], set[NodeId]]  
 
 @dataclass(slots=True)
 class Offer:
-    """A node's last gathering join: the ring it offers to form."""
+    """The ring that a node proposed in its last join while gathering."""
 
     clique: tuple[NodeId, ...]
     incarnations: tuple[int, ...]
@@ -113,10 +114,10 @@ class Views:
         return True
 
     def _is_duplicate(self, view: View) -> bool:
-        """Return True if another node's view of this node comes from a process on another machine.
+        """Return True if another node's view of this node describes a process on another machine.
 
-        If this machine's disk was restored from a backup, an earlier process may have reserved higher numbers, but it
-        has sent nothing since this one started.
+        If this machine's disk was restored from a backup, an earlier process may have reserved higher ring numbers too.
+        Such a process is ruled out because it has sent nothing since this one started.
         """
         own = self.own
         if view.incarnation == own.incarnation or view.received_at < self._started_at + _OVERLAP:
@@ -176,14 +177,14 @@ class Views:
         births[view.incarnation] = view.birth
 
     def birth(self, node: NodeId, incarnation: int) -> int:
-        """Return the birth of an incarnation, or -1 if it is unknown."""
+        """Return the ring seq that an incarnation found reserved on disk when it started, or -1 if it is unknown."""
         return self._births.get(node, {}).get(incarnation, -1)
 
     def is_replaced(self, node: NodeId, incarnation: int, echoed_at: float) -> bool:
-        """Return True if this incarnation has certainly ended: a later one has sent a message since the last echo.
+        """Return True if this incarnation has certainly ended, because a later one has sent a join since `echoed_at`.
 
-        Reports from other nodes prove nothing, and neither does the birth alone. If the disk was lost, the previous
-        process has the higher birth, and nodes that were offline at the time still report that process.
+        Reports from other nodes prove nothing, and neither does a higher `View.birth` alone. If the disk was lost, the
+        previous process has the higher birth, and nodes that were offline at the time still report that process.
         """
         last = self._last.get(node)
         if last is None or last[0] == incarnation or last[2] < echoed_at:
@@ -262,9 +263,9 @@ class Views:
     def _separate_ring(
         self, rows: dict[NodeId, frozenset[NodeId]], together: tuple[NodeId, ...], doubted: set[NodeId]
     ) -> frozenset[NodeId] | None:
-        """Return the ring's members if none of them is connected to an outsider, as is usual in operation.
+        """Return the ring's members if none of them is connected to a node outside the ring, otherwise None.
 
-        Return None if the full graph is needed. Otherwise, the full graph would give the same result.
+        This is a shortcut for the usual case in operation. It gives the same result as searching the full graph.
         """
         inside = frozenset(together).intersection(rows)
         if doubted or self.me not in inside:
@@ -275,9 +276,9 @@ class Views:
         return inside
 
     def _closed_group(self, rows: dict[NodeId, frozenset[NodeId]], doubted: set[NodeId]) -> frozenset[NodeId] | None:
-        """Return this node and its neighbors if each reaches exactly the others, as is usual while gathering.
+        """Return this node and its neighbors if they all reach each other and no other node, otherwise None.
 
-        Return None if the full graph is needed. Otherwise, the full graph would give the same result.
+        This is a shortcut for the usual case while gathering. It gives the same result as searching the full graph.
         """
         known = frozenset(rows)
         near = (rows[self.me] & known) | {self.me}

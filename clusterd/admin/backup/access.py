@@ -1,4 +1,4 @@
-"""Tells ordinary files from those that can grant access, and lists whom restored files admit again."""
+"""Distinguishes ordinary files from files that grant access, and lists the accounts that a restore reactivates."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def is_ordinary(path: str) -> bool:
 
 
 class Revived(TypedDict):
-    """A user or an API token that a restore makes valid. remove: the command that withdraws it."""
+    """A user or an API token that a restore reactivates. remove: the command that removes the user or token."""
 
     kind: str
     name: str
@@ -34,7 +34,7 @@ class Revived(TypedDict):
 
 
 def find_revived(files: Mapping[str, bytes]) -> list[Revived]:
-    """Return the users and API tokens in these files (path -> content). The role of a damaged one is `unknown`."""
+    """Return the users and API tokens in these files (path -> content). A damaged record has the role `unknown`."""
     found: list[Revived] = []
     for path, data in sorted(files.items()):
         folder, _, name = path.rpartition("/")

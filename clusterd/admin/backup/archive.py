@@ -1,14 +1,14 @@
-"""Defines the content of a backup: a tar archive that also works without clusterd.
+"""Defines the content of a backup: a tar archive that can also be read without clusterd.
 
     manifest.json    cluster, time, revision, and the metadata and SHA-256 of every file
     corosync.conf    the active configuration
     tree/...         the cluster's files
 
-The whole tree is of one revision. The keys of the ring are not included. A restored cluster creates new ones, so that
-nodes of the lost cluster cannot interfere with it.
+All files are from the same revision of the tree. The keys of the ring are not included. A restored cluster creates new
+ones, so that nodes of the lost cluster cannot interfere with it.
 
-The signature of the manifest, and thereby of everything, is in the manifest's pax header `comment`. Both tar and
-version 0.3.0 ignore it there.
+The manifest is signed, and its checksums cover all other files. The signature is in the manifest's pax header
+`comment`, which both tar and clusterd 0.3.0 ignore.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ MAX_BYTES = 4 << 30
 
 
 class ArbiterAccount(NamedTuple):
-    """The public part of the cluster's credentials for its arbiter. signed_by_hand: it is a corosync-qnetd."""
+    """The public part of the cluster's arbiter credentials. signed_by_hand: True if the arbiter is a corosync-qnetd."""
 
     certificate: bytes
     signed_by_hand: bool
@@ -72,7 +72,7 @@ class Backup:
     signer: str = ""
 
     def entries(self) -> dict[str, DiscardedEntry]:
-        """Return the files in the form in which they are compared with a tree and restored."""
+        """Return the files as DiscardedEntry objects, the form needed to compare and restore them."""
         return {
             path: DiscardedEntry(
                 path=path,
@@ -110,9 +110,9 @@ def read_cluster(client: Client, time: float) -> Backup:
 
 
 def _wait_until_readable(client: Client) -> None:
-    """Raise Failed if the node's tree cannot be read, because the daemon would send nothing until it can.
+    """Wait until the node's tree is readable, because the daemon sends no files before that. Raises Failed on timeout.
 
-    After a start, that may take a moment. A damaged store is reported at once.
+    The tree may be unreadable for a moment after the daemon starts. A damaged store raises Failed at once.
     """
     deadline = Deadline(_READABLE_TIMEOUT)
     while True:
@@ -234,7 +234,7 @@ def _check(manifest: Mapping[str, Any], members: dict[str, bytes | None], signer
 
 
 def _check_sizes(sizes: list[int]) -> None:
-    """Raise ValueError if no tree can hold this much. sizes: the bytes of the configuration, then of each entry."""
+    """Raise ValueError if the backup exceeds a tree's limits. sizes: bytes of the configuration, then of each entry."""
     if len(sizes) - 1 > CEILINGS.entries or max(sizes) > CEILINGS.file_bytes or sum(sizes[1:]) > CEILINGS.total_bytes:
         raise ValueError("it is larger than a cluster's files can be")
 

@@ -19,10 +19,11 @@ interruption by another process spoils its estimate."""
 
 
 def read_public_keys(texts: Sequence[str], source: str, unit: str = "line") -> list[Any]:
-    """Return the public keys in these lines. Empty lines and comments after `#` at their start are ignored.
+    """Return the public keys in these lines. Empty lines and lines that start with `#` are ignored.
 
-    source, unit: where they come from, and what one of them is called, for error messages.
-    Raises UsageError for an invalid key, or if there is none.
+    source, unit: for error messages, the origin of the lines and the word for one of them, such as `line` or `value`.
+
+    Raises UsageError if a key is invalid, or if there are no keys.
     """
     import pyrage
 
@@ -49,9 +50,9 @@ def encrypt(data: bytes, keys: Sequence[Any], passphrase: str) -> bytes:
 
 
 def encrypt_for_check(data: bytes, keys: Sequence[Any], passphrase: str) -> tuple[bytes, Callable[[bytes], bytes]]:
-    """Return the same as `encrypt`, and a function that decrypts it and raises Denied or Failed.
+    """Encrypt like `encrypt`. Return the ciphertext and a function that decrypts it, which may raise Denied or Failed.
 
-    The private keys are not on this host. So the data is also encrypted for a new key, which only that function has.
+    The private keys are not on this host, so the data is also encrypted for a temporary key that only the function has.
     """
     import pyrage
 
@@ -120,7 +121,7 @@ def _decrypt(data: bytes, keys: list[Any], wrong: str) -> bytes:
 
 
 def _explain(error: Exception, wrong: str) -> Denied | Failed:
-    """Return the error to raise. Only the library's texts tell a wrong key from a damaged file."""
+    """Return the error to raise. Only the library's message distinguishes a wrong key from a damaged file."""
     if str(error) in ("No matching keys found", "Decryption failed"):  # fixed format
         return Denied(wrong, "nothing was changed")
     return Failed("the backup is damaged or incomplete", "nothing was changed; use another backup")

@@ -15,7 +15,7 @@ _TEXTS = {"cluster_name", "cluster_uuid", "name", "auto_tie_breaker_node"}
 
 
 def without_host_settings(draft: ConfigDraft) -> tuple[bytes, tuple[str, ...]]:
-    """Return the text with only the allowed settings, and the others as `PATH: VALUE`."""
+    """Return the configuration text with only the allowed settings, and the removed settings as `PATH: VALUE`."""
     removed: set[int] = set()
     settings = tuple(_find_others(draft.root, Root, "", removed))
     lines = (line for number, line in enumerate(draft.text.split(b"\n"), 1) if number not in removed)

@@ -72,7 +72,7 @@ def plan_restore(
 
 
 def restore_files(client: Client, plan: RestorePlan) -> Restoration:
-    """Write the planned files. Guests that return are held first, because they may be running elsewhere."""
+    """Write the planned files. First block restored guests from starting, because they may be running elsewhere."""
     if plan.result["held_guests"]:
         client.mkdir(HELD_GUESTS, parents=True)
     for vmid in plan.result["held_guests"]:

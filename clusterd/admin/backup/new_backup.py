@@ -119,7 +119,7 @@ def _public_keys(protection: Protection) -> list[Any]:
 
 
 def _read_keys(file: str) -> str:
-    """Read a file of keys. The daemon's user can make KEYS a link to a device, which must not even be opened."""
+    """Read a file of public keys. KEYS must be a regular file, because the daemon's user could link it to a device."""
     if file != KEYS:
         return Path(file).read_text()
     with pin(file, follow=True) as pinned:
@@ -140,9 +140,9 @@ def _find_missing_writes(client: Client) -> list[str]:
 
 
 def _delete_old(made: Path, cluster: str, keep: int) -> list[str]:
-    """Delete all but the newest backups of this cluster. Return the names of the deleted ones.
+    """Delete all but the newest `keep` backups of this cluster. Return the names of the deleted files.
 
-    made: the new backup. It stays even if the clock was wrong before and others have later dates.
+    made: the new backup. It is always kept, even if a wrong clock gave older backups later dates.
     """
     dated = re.compile(rf"{re.escape(cluster)}-\d{{8}}T\d{{6}}Z\.age")
     others = sorted(path for path in made.parent.iterdir() if path != made and dated.fullmatch(path.name))

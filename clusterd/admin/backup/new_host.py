@@ -50,12 +50,12 @@ _SPARE_BYTES = 16 << 20  # for the log and the database's journal
 
 @dataclass(frozen=True, slots=True)
 class NewHost:
-    """The node that this host will be.
+    """The node that this host becomes when the backup is restored.
 
     links:   link -> this host's address.
     lost:    links of the old node for which this host has no address. They are removed.
     config:  the new corosync.conf, without the node's public key.
-    omitted: the backup's settings that it lacks, because they could grant rights on this host.
+    omitted: the backup's settings that are left out of `config`, because they could grant rights on this host.
     """
 
     id: NodeId
@@ -80,10 +80,11 @@ def old_nodes(backup: Backup) -> dict[str, NodeId]:
 
 
 def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> NewHost:
-    """Return the node that this host will be if it takes the place of the old node `name`.
+    """Plan how this host replaces the old node `name`, and return the resulting node.
 
-    given: the addresses from the command line. For other links, this host keeps the old address if it has it, or uses
-           its address in the same network.
+    given: the addresses from the command line. On other links, this host uses the old node's address if that is local,
+           or else its own address in the same network.
+
     Raises UsageError if no address is found, and Failed if the configuration is invalid.
     """
     try:
@@ -122,11 +123,11 @@ def _plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> N
 
 
 class OldArbiter(NamedTuple):
-    """The arbiter in a backup.
+    """The arbiter that the original cluster used, according to the backup.
 
-    command:        sets it up again.
-    signed_by_hand: its certificates need commands of its administrator, not a token.
-    heuristics:     the original had heuristics, which the command does not bring back.
+    command:        the command that sets up this arbiter again.
+    signed_by_hand: True if the arbiter's administrator must sign certificates manually, instead of issuing a token.
+    heuristics:     True if the original cluster had heuristics. The command does not restore them.
     """
 
     host: str
@@ -136,7 +137,7 @@ class OldArbiter(NamedTuple):
 
 
 def old_arbiter(backup: Backup) -> OldArbiter | None:
-    """Return the original's arbiter, or None if it had none."""
+    """Return the arbiter of the backed-up cluster, or None if it had none."""
     draft = ConfigDraft(backup.config)
     keys = device_section.arbiter_keys(draft)
     if not keys.get("host"):
@@ -154,7 +155,7 @@ def old_arbiter(backup: Backup) -> OldArbiter | None:
 
 
 def check_restore(paths: NodePaths, backup: Backup, host: NewHost) -> StateImage:
-    """Try all that `restore_host` needs without changing anything, and return the tree. Raises ClientError."""
+    """Check the requirements of `restore_host` without changing anything. Return the new tree. Raises ClientError."""
     create.check_no_corosync_cluster(paths)
     config, image = _configuration(host, bytes(range(authkey.IDENTITY))), restored_tree.build_tree(backup)
     if service.running_pid(paths) is None:  # a running daemon has the ports itself
@@ -232,7 +233,7 @@ def restore_host(paths: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
 
 
 def write_store(paths: NodePaths, image: StateImage, me: NodeId) -> None:
-    """Write a store with a history of its own, of which this node is the only holder.
+    """Write a new store that shares no history with the old cluster, and whose only member is this node.
 
     The tree is at log index 1, because a store that starts at index 0 could be rebuilt from its log alone.
     """

@@ -1,4 +1,4 @@
-"""Decrypts a backup, and decides whether it is known to come from its cluster."""
+"""Decrypts a backup, and checks whether it is authentic."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Origin(NamedTuple):
 
 
 def open_backup(data: bytes, identity: str | None, read_passphrase: Callable[[], str]) -> tuple[Backup, bool]:
-    """Decrypt a backup. Return it, and whether a passphrase has opened it. Raises ClientError.
+    """Decrypt a backup. Return it, and whether it was encrypted with a passphrase. Raises ClientError.
 
     identity:        the file with a private key.
     read_passphrase: called only if the backup needs a passphrase.

@@ -41,9 +41,10 @@ def check_no_cluster(paths: NodePaths) -> None:
 
 
 def choose_node(backup: Backup, name: str | None, ask: Callable[[str], str]) -> str:
-    """Return the old node that this host replaces: `name`, the one with this host's name, or the only one.
+    """Return the old node to replace: `name` if given, else the node named like this host, else the only node.
 
-    ask: puts a question to the user if there is no such node. It returns "" if nobody can answer.
+    ask: asks the user if none of these applies. It returns "" if no user can answer.
+
     Raises Failed and UsageError.
     """
     nodes, host = [*new_host.old_nodes(backup)], create.host_name()
@@ -112,7 +113,7 @@ def format_date(backup: Backup) -> str:
 
 
 def _find_access(tree: StateImage) -> tuple[list[Revived], list[str]]:
-    """Return the users and API tokens in a tree, and its other files that are not ordinary."""
+    """Return the users and API tokens in a tree, and the paths of all other files that hold secrets or grant rights."""
     revived, others = [], []
     for path, entry in sorted(tree.entries.items()):
         if not (entry.is_directory or access.is_ordinary(path) or path == FORMER_PATH):
@@ -128,7 +129,7 @@ def _join_some(texts: Sequence[str]) -> str:
 
 
 def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[dict[str, str]]:
-    """Return the commands with which the copy takes the original's place, each with its host and its purpose."""
+    """Return the commands that let the restored cluster take over from the original, each with its host and purpose."""
     rows = []
     if arbiter and not arbiter.signed_by_hand:
         rows.append((arbiter.host, "clusterd-qnetd invite", f"on {arbiter.host}, create a new token"))
@@ -140,7 +141,7 @@ def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[dict[str, s
 
 
 def _describe_limits(paths: NodePaths, arbiter: OldArbiter | None, held: list[int]) -> Iterator[str]:
-    """Yield a warning for each thing that the restored cluster does not take from the backup or from this host."""
+    """Yield warnings about what the restore omits or stops: the arbiter, the backup's guests and this host's guests."""
     if arbiter:
         yield f"the arbiter {arbiter.host} is left out, because the original cluster may still use it"
     if arbiter and arbiter.heuristics:

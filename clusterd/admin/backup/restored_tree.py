@@ -1,6 +1,7 @@
-"""Builds the tree of a restored cluster: the backup's files, without the authority of the original.
+"""Builds the tree of a restored cluster from the backup's files, without the original cluster's credentials.
 
-The original may still be running. So the copy gets none of its keys, and its guests are held.
+The original cluster may still be running. The restored one therefore gets none of its keys, and the restored guests are
+held, which blocks them from starting.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ _PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
 
 
 def is_key(path: str) -> bool:
-    """Return True for the keys with which the arbiter, browsers and Proxmox VE recognize a cluster or a node."""
+    """Return True if the file is a key by which the arbiter, browsers or Proxmox VE identify a cluster or node."""
     node = path.split("/")[1] if path.startswith("nodes/") else ""
     own = certificate_path(node), key_path(node)
     return path in (
@@ -60,7 +61,7 @@ def is_key(path: str) -> bool:
 
 
 def without_keys(backup: Backup) -> Backup:
-    """Return the backup without what a restored cluster does not use: the original's keys, tokens and locks."""
+    """Return the backup without the original cluster's keys, join tokens and locks, which a restore does not use."""
     outdated = tuple(f"{path}/" for path in (*_OUTDATED, RENAMING))
     files = {path: one for path, one in backup.files.items() if not (is_key(path) or f"{path}/".startswith(outdated))}
     return replace(backup, files=files, arbiter=arbiter_account(backup))
@@ -72,7 +73,7 @@ def find_guests(paths: Iterable[str]) -> list[int]:
 
 
 def arbiter_account(backup: Backup) -> ArbiterAccount | None:
-    """Return the original's certificate for its arbiter, or None if it is missing or damaged."""
+    """Return the backed-up cluster's certificate for its arbiter, or None if it is missing or damaged."""
     with suppress(KeyError, ValueError):
         found = DeviceCredentials.decode(backup.files[credentials.PATH].data)
         return ArbiterAccount(found.certificate, not found.nodes)
@@ -80,13 +81,13 @@ def arbiter_account(backup: Backup) -> ArbiterAccount | None:
 
 
 def _without_root_keys(backup: Backup) -> bytes:
-    """Return the authorized SSH keys without those of the original's nodes, which would be root on the copy."""
+    """Return the authorized SSH keys, except those that would give the old nodes root access after the restore."""
     nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, AUTHORIZED_KEYS
     return ssh_keys.remove_keys({path: backup.files[path].data}, nodes)[path]
 
 
 def build_tree(backup: Backup) -> StateImage:
-    """Return the tree. Raises Failed if the backup's files do not form one."""
+    """Build the restored cluster's tree. Raises Failed if the backup's files do not form a valid tree."""
     entries: dict[str, Entry] = {}
     for path, file in without_keys(backup).files.items():
         if path.partition("/")[0] != CONFIGURATION:

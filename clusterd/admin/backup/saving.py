@@ -1,4 +1,4 @@
-"""Writes a backup to a file, and checks that a restore could use what the disk then contains."""
+"""Writes a backup to a file, then reads it back to check that it can be restored."""
 
 from __future__ import annotations
 

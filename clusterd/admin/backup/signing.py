@@ -24,7 +24,7 @@ _CONTEXT = b"clusterd backup\n"
 
 
 def read_key(client: Client) -> bytes:
-    """Return the signing key in PEM format, or b"" if the cluster has none, or one that a removed node knows."""
+    """Return the signing key in PEM format, or b"" if the cluster has no key or a removed node knows the key."""
     found, _ = certificate_renewal.read_certificates(client)
     replacement = certificate_renewal.plan_renewal(found, dt.datetime.now(dt.UTC)).authority
     if found.authority is None or (replacement is not None and not _is_same(replacement.key, found.authority.key)):
@@ -76,7 +76,7 @@ def _public_half(private: Any) -> bytes:
 
 
 def _algorithm(public: object) -> tuple[object, ...]:
-    """Return the arguments with which a key signs and verifies. An imported authority has an RSA key."""
+    """Return the algorithm arguments for signing and verifying with this key. Imported clusters have RSA keys."""
     if isinstance(public, ec.EllipticCurvePublicKey):
         return (ec.ECDSA(hashes.SHA256()),)
     if isinstance(public, rsa.RSAPublicKey):

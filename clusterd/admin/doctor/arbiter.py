@@ -72,7 +72,7 @@ def arbiter(facts: NodeFacts) -> Result:
 
 
 def _without_arbiter(status: Status, in_lab: bool) -> Result:
-    """Warn if the cluster has two nodes, because no setting lets it survive the failure of each of them safely."""
+    """Warn about a two-node cluster without an arbiter, which cannot safely tolerate the failure of either node."""
     if len(status["nodes"]) != 2:
         return skipped("the cluster has none")
     text = "two nodes without an arbiter: neither can tell whether the other has failed, so a failure can stop both"
@@ -84,8 +84,8 @@ def _without_arbiter(status: Status, in_lab: bool) -> Result:
 def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, float]:
     """Connect to the arbiter with the cluster's key.
 
-    Return for how many days its certificate is valid, and by how many seconds the arbiter's clock is ahead of this
-    host's. A corosync-qnetd does not report its clock. Raises ClientError.
+    Return the days until the cluster's certificate expires, and the seconds by which the arbiter's clock is ahead of
+    this host's. A corosync-qnetd does not report its clock, so the second value is 0. Raises ClientError.
     """
     import datetime as dt
 

@@ -1,4 +1,4 @@
-"""Checks that every node has a valid certificate, and that this host does not trust their authority for all names."""
+"""Checks that every node has a valid certificate, and that the cluster's CA is not in this host's trust store."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def certificates(facts: NodeFacts) -> Result:
 
 
 def trust_store(facts: NodeFacts) -> Result | None:
-    """Look for the cluster's authority in the system's store. An earlier one counts too: a removed node has its key."""
+    """Warn if the system trusts the cluster's current CA, or an earlier one whose key a removed node still has."""
     from clusterd.paths import AUTHORITY
 
     found = facts.query("files", [AUTHORITY]) if facts.status is not None and facts.is_host else None

@@ -124,7 +124,7 @@ def memory(facts: NodeFacts) -> Result:
 
 
 def _grant(facts: NodeFacts, capability: str) -> str:
-    """Return how the running daemon gets a capability that it lacks."""
+    """Return advice on how to give the running daemon a missing Linux capability."""
     if facts.lab:
         return "A lab has this right only if root creates it"
     with contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""Reports what the group of `uidgid` could do up to version 0.3.0, and no longer can."""
+"""Reports the rights that the group in the `uidgid` section had up to version 0.3.0 and has since lost."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from clusterd.text import printable
 
 
 def rights(facts: NodeFacts) -> Result | None:
-    """Describe the rights of the configured group. Having such a group is no reason for a warning."""
+    """Describe the rights of the group in the `uidgid` section. The finding is informational, never a warning."""
     from clusterd.config.parser import Problems, parse
 
     sections = parse((facts.active_text or "").encode(), Problems()).named("uidgid")

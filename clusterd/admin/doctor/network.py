@@ -178,8 +178,8 @@ def shared_interfaces(facts: NodeFacts) -> Result:
 def physical_interfaces(interface: str, net: Path = Path("/sys/class/net")) -> set[str]:
     """Return the network cards below a bridge, bond or VLAN, or the interface itself if it is none of these.
 
-    Guests' interfaces on a bridge are omitted. They are recognized by having neither a device nor an interface below
-    them. In a container, this applies to all interfaces, so all of them count as network cards.
+    Bridge ports with neither a device nor a lower interface belong to guests, and are omitted. If all ports are like
+    that, as in a container, they all count as network cards.
     """
     lower = [entry.name.removeprefix("lower_") for entry in (net / interface).glob("lower_*")]
     own = [one for one in lower if (net / one / "device").exists() or any((net / one).glob("lower_*"))]

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 class Repairable(Protocol):
     def hint(self) -> str:
-        """Return which damaged file keeps the daemon from starting, and the next step; "" if none does."""
+        """Return a hint that names the damaged file blocking the daemon's start and the next step, or ""."""
 
 
 class SelectedNode(Protocol):
@@ -94,7 +94,7 @@ class NodeFacts:
         return self._ask(lambda client: getattr(client, operation)(*arguments, **named))
 
     def verify_store(self) -> None:
-        """Have the daemon read its store back. Call this before `status`, which then contains the result."""
+        """Make the daemon verify its store on disk. Call this before reading `status`, which contains the result."""
         if self.query("verify_store") is None:
             self.verify_error = self.query_error
 
@@ -188,13 +188,13 @@ class NodeFacts:
 
     @cached_property
     def damage_hint(self) -> str:
-        """Which damaged file keeps the daemon from starting, and the next step; "" if none does."""
+        """A hint that names the damaged file blocking the daemon's start and the next step, or ""."""
         node = self._selected.stopped_node() if self.status is None else None
         return node.hint() if node is not None else ""
 
     @property
     def no_cluster(self) -> bool:
-        """True if corosync.conf does not exist and has no copy; False if this user lacks permission to check."""
+        """True if neither corosync.conf nor a backup copy exists. False if this user lacks permission to check."""
         return is_missing(str(self.options.config)) and not self.damage_hint
 
     @cached_property

@@ -105,7 +105,7 @@ def backup(facts: NodeFacts) -> Result:
 
 
 def _reason_to_skip(facts: NodeFacts) -> str:
-    """Return "" if the checked daemon is the host's own."""
+    """Return why the service checks must be skipped, or "" if the checked daemon is the host's own."""
     if facts.status is None:
         return "no daemon"
     return "" if facts.is_host else _ONLY_HOST

@@ -1,4 +1,4 @@
-"""Checks that the cluster's files do not decide who may log in as root."""
+"""Checks that the cluster's files do not control who may log in to this host as root."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from clusterd.admin.doctor.result import Result, ok, skipped, warning
 
 
 def root_keys(facts: NodeFacts) -> Result:
-    """Look for the links into the tree that `updatecerts --ssh` of version 0.3 has created."""
+    """Warn about symbolic links from SSH's files into the tree, which `updatecerts --ssh` created in version 0.3."""
     from clusterd.admin import ssh_host
 
     if not facts.is_host:

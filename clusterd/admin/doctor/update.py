@@ -16,7 +16,7 @@ _OLD = "0.3."
 
 
 def old_nodes(facts: NodeFacts) -> Result | None:
-    """Name the nodes that still grant the old rights, once this node has been updated."""
+    """Warn about nodes that still run version 0.3 with its wider rights, if this node is already updated."""
     from clusterd.health.clock_report import read_reports
 
     if facts.status is None or facts.status["node"]["version"].startswith(_OLD):
@@ -38,7 +38,7 @@ def old_nodes(facts: NodeFacts) -> Result | None:
 
 
 def corosync_users(facts: NodeFacts) -> Result | None:
-    """Describe the rights of those whom only corosync.conf admits to corosync's services."""
+    """Describe the reduced rights in corosync's services of the users and groups listed in corosync.conf's `uidgid`."""
     from clusterd.admin.processes import replaced_units
     from clusterd.config.parser import Problems, parse
 
@@ -54,7 +54,7 @@ def corosync_users(facts: NodeFacts) -> Result | None:
 
 
 def heuristics(facts: NodeFacts) -> Result | None:
-    """Name a possible cause of heuristics that fail on this node. The daemon reports the failure itself."""
+    """Suggest a possible cause if the heuristics fail on this node. The daemon reports the failure itself."""
     if facts.status is None:
         return None
     failed = ("heuristics_failed", facts.status["node"]["id"])

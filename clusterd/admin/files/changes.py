@@ -1,4 +1,4 @@
-"""Changes files only under a condition. The results are those of the same changes without one."""
+"""Makes conditional changes to files. Each function returns the same fields as the unconditional operation."""
 
 from __future__ import annotations
 

@@ -102,7 +102,7 @@ def _read(client: Client, path: str, revision: int) -> dict[str, bytes]:
 
 
 def _by_present_name(path: str, entries: list[PastEntry]) -> dict[str, PastEntry]:
-    """Return the entries by path. If `path` was renamed since, they have the names that they would have now."""
+    """Return the entries keyed by path. If `path` has been renamed since, the keys use its current name."""
     then = entries[0]["path"] if path and entries else ""
     return {path + entry["path"][len(then) :]: entry for entry in entries}
 

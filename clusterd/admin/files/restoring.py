@@ -35,7 +35,7 @@ RESULTS = {
 class Restoration:
     """The entries to restore, and the results so far.
 
-    named:     the paths given on the command line. A directory among them does not name its contents.
+    named:     the paths given on the command line. Naming a directory does not count as naming the files in it.
     overwrite: replace files that differ in the tree.
     rows:      path, result (a key of RESULTS), revision and message of each entry.
     """
@@ -151,7 +151,7 @@ def _is_unchanged(client: Client, kept: DiscardedEntry, entry: Entry | None) -> 
 def exclusion_reason(path: str, named: Iterable[str]) -> str:
     """Return the reason for skipping a file, or "".
 
-    Ordinary files are restored. Any other is restored only if its own path is in `named`, and a lock never.
+    Locks are never restored. corosync.conf and files that can grant access are restored only if `named` lists them.
     """
     if path in ("corosync.conf", "corosync.conf.new") and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"

@@ -1,9 +1,9 @@
-"""Changes this host's cluster stack together with those of all other nodes.
+"""Switches this host's cluster stack, in step with all other nodes.
 
 Resources keep running meanwhile, but nothing manages them: Pacemaker is in maintenance mode, and the resource managers
 of Proxmox VE are stopped. lockstep.py explains why two clusters are never quorate over the same resources.
 
-Every step can be repeated. A killed command therefore continues where the host is, in either direction.
+Every step can be repeated. After a killed command, a new one can therefore continue or reverse the switch.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from transport.ids import NodeId
 
 
 class Changeover(ABC):
-    """The order of all steps. The subclasses carry them out."""
+    """Defines the order of the steps that switch the cluster stack. Subclasses implement the steps."""
 
     target: ClassVar[Stack]
 
@@ -25,7 +25,7 @@ class Changeover(ABC):
         self.lockstep = lockstep
 
     def run(self) -> Iterator[list[NodeId]]:
-        """Carry out all steps on a checked host. Whenever nodes are missing, yield them.
+        """Run all steps on a host that has passed its checks. While waiting for other nodes, yield their ids.
 
         Raises ClientError and OSError.
         """
@@ -61,7 +61,7 @@ class Changeover(ABC):
 
     @abstractmethod
     def is_cleared(self) -> bool:
-        """Return True if an earlier run has completed `clear` in this direction."""
+        """Return True if an earlier run has recorded, with `clear`, that this host may start the target stack."""
 
     @abstractmethod
     def describe(self) -> None:
@@ -69,14 +69,14 @@ class Changeover(ABC):
 
     @abstractmethod
     def compare(self) -> None:
-        """Compare the reports of all nodes. This is the last check.
+        """Compare the reports of all nodes. This is the last check before the host is changed.
 
-        Raises ClientError; then it does so on every node.
+        Raises ClientError. If the check fails on one node, it fails on all of them.
         """
 
     @abstractmethod
     def begin(self) -> None:
-        """Record that this host is changing in this direction. This ends the effect of `clear` for the other one."""
+        """Record that this host is switching to the target stack. This revokes any `clear` for the other stack."""
 
     @abstractmethod
     def release_resources(self) -> None:
@@ -104,9 +104,9 @@ class Changeover(ABC):
 
     @abstractmethod
     def find_missing(self, quorate: bool) -> list[NodeId]:
-        """Return the nodes for which this one has to wait.
+        """Return the nodes for which this node has to wait.
 
-        quorate: wait only until this node is quorate, otherwise for all nodes.
+        quorate: if True, wait only until this node is quorate. If False, wait for all nodes.
         """
 
     @abstractmethod
@@ -115,7 +115,7 @@ class Changeover(ABC):
 
     @abstractmethod
     def resume_management(self) -> bool:
-        """Let these programs manage the resources again. Return False if they do not know all resources yet."""
+        """Let the resource managers take control again. Return False if they have not found all resources yet."""
 
     @abstractmethod
     def finish(self) -> None:

@@ -1,4 +1,4 @@
-"""Exchanges the nodes' reports (lockstep.py) over the networks of the old cluster, and holds its ports.
+"""Exchanges the nodes' reports (lockstep.py) over the old cluster's networks, and reserves that cluster's UDP ports.
 
 The reports use a port from the range that firewalls allow between the nodes of a cluster, but which no link uses.
 """
@@ -44,7 +44,7 @@ class Channel:
     """Sends this node's reports and receives those of the others.
 
     peers:     the addresses of the other nodes.
-    other_key: the nodes from whose address and port the last message had a wrong signature.
+    other_key: the nodes whose last message had a wrong signature. Senders are identified by address and port.
     """
 
     def __init__(self, config: ClusterConfig, peers: Mapping[NodeId, Sequence[str]]) -> None:
@@ -62,8 +62,9 @@ class Channel:
     def exchange_reports(self, lockstep: Lockstep, agreement: KeyAgreement | None = None) -> Iterator[None]:
         """Exchange reports on a separate thread until the context exits.
 
-        Some steps take long. Meanwhile, the other nodes must learn that this one has completed the previous stage.
-        agreement: exchange its messages instead of the reports.
+        Some steps take a long time. Meanwhile, the other nodes must learn that this node has completed the last stage.
+
+        agreement: if given, exchange the messages of this key agreement instead of the reports.
         """
         stop, self.other_key = threading.Event(), frozenset()
 
@@ -82,7 +83,7 @@ class Channel:
             thread.join()
 
     def find_silent(self, seconds: float) -> set[NodeId]:
-        """Return the nodes that have sent messages, but none for this long."""
+        """Return the nodes that have sent messages before, but none in the last `seconds`."""
         return {node for node, heard in self._heard.items() if time.monotonic() - heard > seconds}
 
     def _exchange(self, lockstep: Lockstep, party: Lockstep | KeyAgreement) -> None:
@@ -119,7 +120,7 @@ def hold_ports(config: ClusterConfig, own: Mapping[LinkId, str], held: Collectio
 
 
 def try_ports(config: ClusterConfig, own: Mapping[LinkId, str], stacks: Collection[int]) -> None:
-    """Raise Failed if `hold_ports` would, after the processes in `stacks` have exited."""
+    """Raise Failed if one of this node's ports is in use, other than by the processes in `stacks`."""
     sockets = set()
     for pid in stacks:
         for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
@@ -136,7 +137,7 @@ def try_ports(config: ClusterConfig, own: Mapping[LinkId, str], stacks: Collecti
 
 
 def _parse_address(text: str) -> tuple[str, int]:
-    """Return the IP address and the port of a socket in /proc/net/udp, which has words in the host's byte order."""
+    """Parse an address from /proc/net/udp into IP address and port. Its 32-bit words are in host byte order."""
     words, _, port = text.partition(":")
     packed = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8))
     return str(ipaddress.ip_address(packed)), int(port, 16)

@@ -1,7 +1,7 @@
-"""Converts a file that corosync 3.1 runs to one that clusterd runs in the same way, or as nearly as it can.
+"""Converts a configuration of corosync 3.1 to one with which clusterd behaves the same, or as similarly as possible.
 
-Source: corosync.conf(5). The result depends only on the text and on the nodes' host names, so all nodes reach the same
-one. Converting it again changes nothing. Keys that have an effect in corosync but none here stay, for the way back.
+Source: corosync.conf(5). The result depends only on the text and the nodes' host names, so all nodes get the same
+result. Converting it again changes nothing. Keys that only corosync uses are kept, so that the import can be undone.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ FindHostName = Callable[[NodeId, str], str | None]
 
 
 def convert(edits: LineEdits, find_host_name: FindHostName) -> list[Problem]:
-    """Make all changes. Return the parts that cannot be converted, and that `load_config` would overlook."""
+    """Convert the configuration in `edits`. Return the unconvertible parts that `load_config` would not detect."""
     totem, nodes = edits.root.merged("totem"), edits.root.merged("nodelist").named("node")
     problems = _remove_ignored(edits, edits.root, Root)
     _convert_totem(edits, totem)
@@ -62,7 +62,7 @@ def convert(edits: LineEdits, find_host_name: FindHostName) -> list[Problem]:
 
 
 def _remove_ignored(edits: LineEdits, section: Section, model: type[SectionModel]) -> list[Problem]:
-    """Remove what is unknown, obsolete or overridden, in this section and below."""
+    """Remove unknown, obsolete and overridden settings from this section and its subsections."""
     problems, known = [], SECTIONS.get(model, {})
     last, seen = {key.name: key for key in section.keys}, set[str]()
     for key in section.keys:
@@ -148,7 +148,7 @@ def _convert_interfaces(edits: LineEdits, totem: Section) -> list[Section]:
 
 
 def _convert_timing(edits: LineEdits, totem: Section, interfaces: list[Section], nodes: int) -> None:
-    """Resolve conflicts between the times in the file and clusterd's defaults for the others."""
+    """Resolve conflicts between the timing settings in the file and clusterd's defaults for those that are not set."""
 
     def find_conflicts(**more: str) -> list[Section]:
         given, problems = _load(Totem, edits.values(totem) | more), list[Problem]()
@@ -174,7 +174,7 @@ def _convert_timing(edits: LineEdits, totem: Section, interfaces: list[Section],
 
 
 def _convert_nodes(edits: LineEdits, nodes: list[Section], find_host_name: FindHostName) -> None:
-    """Give each node an id, and the name that Pacemaker uses for it: the name of its address, or that of its host."""
+    """Give each node an id and the name that Pacemaker uses: its address if that is a name, otherwise its host name."""
     given = [edits.values(node).get("nodeid", "0") for node in nodes]
     free = (number for number in itertools.count(1) if str(number) not in given)
     for node, text in zip(nodes, given, strict=True):

@@ -1,7 +1,7 @@
-"""Prepares a changeover of this host, and runs it together with the other nodes.
+"""Prepares this host's changeover between corosync and clusterd, and runs it together with the other nodes.
 
-A dry run and a run share `prepare` and `Changeover.compare`. They contain every check, and the run changes nothing
-before all nodes have passed both.
+All checks are in `prepare` and `Changeover.compare`, which a dry run also uses. A real run changes nothing until all
+nodes have passed both.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ _QUOTED = 300
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """The nodes for which this one has to wait, by name.
+    """The names of the nodes that this node is waiting for, grouped by reason.
 
-    absent:    those on which the command does not run, or only as a dry run.
-    opposed:   those on which it works in the other direction.
-    other_key: those whose reports are signed with another key.
-    silent:    those that may have failed after this host has begun.
+    absent:    nodes on which the command is not running, or only as a dry run.
+    opposed:   nodes that are switching to the other stack.
+    other_key: nodes whose reports are signed with a different key.
+    silent:    nodes that may have failed after this host began to switch.
     quorum:    True if all nodes are present, but the cluster is not quorate yet.
     """
 
@@ -68,13 +68,13 @@ def prepare(
     reporter: Report,
     can_ask: bool = False,
 ) -> tuple[HostChangeover, Channel] | None:
-    """Try everything that the changeover needs on this host, without changing anything.
+    """Check all requirements of the changeover on this host, without changing anything.
 
-    Return the changeover and the connection to the other nodes, or None if a problem prevents even that. All problems
-    are added to `findings`. Raises Conflict if there is no such cluster, and UsageError.
+    Return the changeover and the channel to the other nodes, or None if a problem prevents creating them. All problems
+    are added to `findings`. Raises Conflict if there is no cluster to switch, and UsageError.
 
     without: names of nodes that are switched off.
-    can_ask: True if an operator can compare a fingerprint. Then a cluster without a key is left to `agree_on_key`.
+    can_ask: True if an operator can compare a fingerprint. A missing cluster key is then left for `agree_on_key`.
     """
     present, last = _read_state(paths, target)
     cleared = last is not None and last.target == target and last.cleared
@@ -141,9 +141,10 @@ def _find_absent(config: ClusterConfig, without: Collection[str]) -> set[NodeId]
 
 
 def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, seconds: float) -> list[str]:
-    """Compare this node with those on which the command runs too, and return the names of the others.
+    """Do a dry run: compare this node with the nodes that are also running the command. Return the names of the rest.
 
-    The reports of a dry run complete no stage, so they let no other node begin. Problems are added to `findings`.
+    A dry run reports no stage as completed, so it cannot make another node start. Problems are added to `findings`.
+
     seconds: how long to wait for the other nodes. Ctrl-C ends the wait.
     """
     lockstep = changeover.lockstep
@@ -168,10 +169,10 @@ def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, s
 def agree_on_key(
     changeover: HostChangeover, reports: Channel, announce: Callable[[list[str]], None], compare: Callable[[str], None]
 ) -> None:
-    """Give a cluster without a key one, together with the other nodes. Raises ClientError and OSError.
+    """Agree with the other nodes on a new key for a cluster that has none. Raises ClientError and OSError.
 
-    announce: receives the names of the nodes that have not answered, if this takes longer.
-    compare:  receives the fingerprint, and raises ClientError unless the operator has seen the same on all nodes.
+    announce: receives the names of the nodes that have not answered after a few seconds.
+    compare:  receives the fingerprint, and raises ClientError unless the operator confirms that all nodes show it.
     """
     lockstep, name = changeover.lockstep, changeover.config.name_of
     others, since, known = changeover.expected - {lockstep.me}, time.monotonic(), None
@@ -204,9 +205,9 @@ def _refuse_new_key(changeover: HostChangeover, node: NodeId) -> Conflict:
 
 
 def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waiting], None]) -> None:
-    """Run the changeover to its end. Raises ClientError and OSError.
+    """Run the changeover to completion. Raises ClientError and OSError.
 
-    announce: called when this takes longer, and whenever the reason changes.
+    announce: called when a stage takes more than a few seconds, and whenever the reason for waiting changes.
     """
     lockstep, name = changeover.lockstep, changeover.config.name_of
     stage, since, known = lockstep.stage, time.monotonic(), None

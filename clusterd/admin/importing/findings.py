@@ -1,4 +1,4 @@
-"""Collects what the preparation of a changeover finds, so that the user learns all of it at once."""
+"""Collects the problems, conversions and warnings found before a changeover, so that the user sees them all at once."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Findings:
 
     @contextlib.contextmanager
     def attempt(self) -> Iterator[None]:
-        """Add an error of the `with` block to the problems, and continue after the block."""
+        """Catch a ClientError or OSError from the `with` block, and record it as a problem."""
         try:
             yield
         except ClientError as error:

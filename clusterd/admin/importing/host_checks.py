@@ -1,4 +1,4 @@
-"""Tries what a changeover needs from this host: programs, units, directories and space. Nothing stays changed."""
+"""Checks the programs, units, directories and disk space that a changeover needs, leaving this host unchanged."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _NOT_LOADABLE = ("bad-setting", "error")
 
 
 def check_programs(findings: Findings) -> None:
-    """Check that the running programs can be stopped and started, and that the others survive without the cluster."""
+    """Check that the cluster's programs can be stopped and started, and that dlm_controld and sbd are not running."""
     for name, reason in (
         ("dlm_controld", "file systems and volumes that use its locks would freeze: unmount them, then stop it"),
         ("sbd", "it would reset this host: disable it, and enable it again after the change"),
@@ -80,9 +80,9 @@ def try_directory(findings: Findings, directory: Path, needed: int = _SMALL_FILE
 
 @contextlib.contextmanager
 def scratch_directory(directory: Path) -> Iterator[Path]:
-    """Yield a temporary directory in `directory` or, if that does not exist yet, where it will be created.
+    """Yield a temporary directory in `directory` or, if that does not exist yet, in its nearest existing parent.
 
-    The `with` block has the rights of that place's owner. Raises Failed, also for an OSError in the block.
+    The `with` block runs with the rights of the containing directory's owner. Any OSError is raised as Failed.
     """
     present = next(one for one in (directory, *directory.parents) if os.path.lexists(one))
     try:

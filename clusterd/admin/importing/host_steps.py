@@ -1,4 +1,4 @@
-"""The steps on this host that are the same in both directions: they concern the programs that manage resources."""
+"""Implements the steps that an import and its undo share, mainly stopping and starting the resource managers."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _MANAGERS = {one.unit: one for one in (PACEMAKER, LOCAL_MANAGER, CLUSTER_MANAGER
 
 
 class HostChangeover(Changeover):
-    """A changeover of this host.
+    """Switches this host between corosync and clusterd. Subclasses add the steps for one direction.
 
     config:  the cluster's configuration. Its addresses are the same in both stacks.
     own:     this host's IP address on each link.
@@ -83,7 +83,7 @@ class HostChangeover(Changeover):
 
     @property
     def begun(self) -> bool:
-        """True if this host has been changed, but not completely."""
+        """True if this host's changeover has started but not finished."""
         last = progress.read(self.paths)
         return last is not None and not last.finished
 
@@ -94,7 +94,7 @@ class HostChangeover(Changeover):
 
     @property
     def is_late(self) -> bool:
-        """True if other nodes already use the cluster's files on the new stack, so that those of this host are old."""
+        """True if other nodes already serve the cluster's files on the new stack, so this host's copy is stale."""
         return any(report.facts["serves"] for report in self.lockstep.reports.values())
 
     @abstractmethod
@@ -105,7 +105,7 @@ class HostChangeover(Changeover):
         return self._last is not None and self._last.target == self.target and self._last.cleared
 
     def read_old_config(self) -> bytes:
-        """Return corosync's configuration, as `stop_clusterd` leaves it. clusterd-compat overwrites that file."""
+        """Return corosync.conf as it will be after `stop_clusterd`. Until then, clusterd-compat overwrites it."""
         current = create.cluster_config(self.paths)
         if current is None:
             return old_config.CONFIG.read_bytes()
@@ -119,10 +119,10 @@ class HostChangeover(Changeover):
         self.lockstep.add_facts(version=__version__, config=digest, begun=self.interrupted or self.is_cleared())
 
     def commit_facts(self) -> None:
-        """Store what `describe` has made up, before other nodes rely on it. A dry run omits this."""
+        """Store the values that `describe` generated, before other nodes rely on them. A dry run skips this."""
 
     def check(self, findings: Findings) -> None:
-        """Try what the change needs on this host with this configuration, and add the results to `findings`."""
+        """Run the checks that depend on the cluster's configuration, and add the results to `findings`."""
         text = self.read_old_config()
         self._check_addresses(text, findings)
         with findings.attempt():
@@ -151,7 +151,7 @@ class HostChangeover(Changeover):
                 findings.warn(f"{sentence}; the link stays down", hint, file, line)
 
     def _check_node_attributes(self, text: bytes, findings: Findings) -> None:
-        """Refuse to change the id of a node for which Pacemaker stores attributes. It would forget them."""
+        """Refuse to change the id of a node that has attributes in Pacemaker, because they would be lost."""
         ids = zip(self.config.transport.nodes, old_config.list_corosync_ids(text), strict=False)
         changing = {node: old if self.target == "clusterd" else node for node, old in ids if node != old}
         attributes = pacemaker.list_node_attributes() if changing else {}
@@ -164,15 +164,15 @@ class HostChangeover(Changeover):
 
     @abstractmethod
     def find_differences(self, findings: Findings) -> None:
-        """Add what differs between this node and those that have reported to `findings`."""
+        """Compare this node with the other nodes' reports, and add the differences to `findings`."""
 
     def find_other_configs(self) -> str:
-        """Return the names of the nodes whose corosync gets another configuration than this host's, or ""."""
+        """Return the names of the nodes whose corosync configuration differs from this host's, or ""."""
         own, reports = self.lockstep.facts["config"], sorted(self.lockstep.reports.items())
         return ", ".join(self.config.name_of(node) for node, one in reports if one.facts.get("config", own) != own)
 
     def compare(self) -> None:
-        """Find out, too, whether Pacemaker was in maintenance mode before the first node began. That node knows it."""
+        """Compare the reports, and determine whether Pacemaker was in maintenance mode before any node started."""
         findings = Findings()
         self.find_differences(findings)
         findings.raise_problems(socket.gethostname())
@@ -214,9 +214,9 @@ class HostChangeover(Changeover):
         self._held.close()
 
     def stop_clusterd(self) -> None:
-        """Stop clusterd, and give its files and configuration to pmxcfs and corosync if they are newer.
+        """Stop clusterd, and write its configuration back for corosync and, if newer, its files for pmxcfs.
 
-        The configuration is deleted last, so this can be interrupted at any point and repeated.
+        clusterd's configuration is deleted last, so this step can be interrupted at any point and repeated.
         """
         paths = self.paths
         was_running = service.running_pid(paths) is not None

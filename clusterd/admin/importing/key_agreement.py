@@ -1,11 +1,12 @@
-"""Lets the nodes of a cluster without a key agree on one, over a network that is not trusted.
+"""Lets the nodes of a cluster without a key agree on one over an untrusted network.
 
-Each node sends a new X25519 public key to all others. The node with the lowest id invents the cluster's key, and sends
-it to each of them, encrypted for that node. Nothing here proves who has sent a message. Therefore each node shows a
-fingerprint of the key and of all public keys, and the operator compares them. Whoever has replaced a public key to
-learn the cluster's key, or has replaced that key itself, makes the fingerprints differ.
+Each node sends a new X25519 public key to all others. The node with the lowest id generates the cluster key, and sends
+it to each other node, encrypted for that node. The messages are not authenticated. Each node therefore shows a
+fingerprint of the cluster key and all public keys, and the operator compares the fingerprints. They differ if an
+attacker has replaced a public key or the cluster key.
 
-A message is OFFER, the sender's id as u16, its public key, and from the first node the encrypted key.
+A message consists of OFFER, the sender's id as u16 and its public key. The node with the lowest id appends the
+encrypted cluster key.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ That takes 2^64 attempts while the commands wait, but only if the operator compa
 
 
 class KeyAgreement:
-    """The agreement, as seen by one node. Nothing changes once it is complete.
+    """One node's state in the key agreement. The state no longer changes once the agreement is complete.
 
     others:   the other nodes' ids.
     private:  32 random bytes.
-    proposal: a random key, which is used if this node has the lowest id.
+    proposal: a random key, which becomes the cluster key if this node has the lowest id.
     """
 
     def __init__(self, me: NodeId, others: Collection[NodeId], private: bytes, proposal: bytes) -> None:
@@ -47,7 +48,7 @@ class KeyAgreement:
         return [node for node in self._others if node not in self._publics or (node == self._first and not self._key)]
 
     def result(self) -> tuple[bytes, str]:
-        """Return the key and the fingerprint. No node may be missing."""
+        """Return the cluster key and the fingerprint. Call this only when `missing` returns no nodes."""
         assert not self.missing()
         publics = b"".join(public for _, public in sorted(self._publics.items()))
         return self._key, hashlib.sha256(OFFER + publics + self._key).digest()[:_FINGERPRINT].hex(" ", 2)
@@ -55,7 +56,7 @@ class KeyAgreement:
     def encode(self, receiver: NodeId) -> bytes:
         """Return this node's message for another node.
 
-        The key is sent only when no public key can change any more, so the fingerprint covers all that can read it.
+        The cluster key is sent only once all public keys are final, so that the fingerprint covers every recipient.
         """
         message = OFFER + self._me.to_bytes(2) + self._publics[self._me]
         if self._me == self._first and not self.missing():

@@ -1,4 +1,4 @@
-"""Edits a configuration in terms of its original lines, so that each change and each later error can name its line."""
+"""Edits a configuration while tracking its original line numbers, so that changes and errors can refer to them."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from clusterd.config.parser import Key, Problem, Section, split_value
 
 
 class LineEdits:
-    """A text and the changes to it. Unlike in a ConfigDraft, the sections in `root` stay valid and keep their lines.
+    """A configuration text and its edits. Unlike in a ConfigDraft, edits do not invalidate or renumber `root`.
 
-    notes: a sentence about each change.
+    notes: a sentence about each edit.
     """
 
     def __init__(self, text: bytes, file: str) -> None:

@@ -9,12 +9,12 @@ the old one:
 - A node starts a stack only after every node has reported STOPPED for this direction. A node reports STOPPED only after
   it has stopped its stack and prevented the old one from starting at boot.
 - After its report, a node starts only the new stack. To start the old one, the direction must be reversed. That needs
-  new reports from all nodes, and therefore a new run on each of them, in which it stops the stack that it has started.
+  new reports from all nodes. Each node must therefore run the command again, which stops the stack that it started.
 
-This holds wherever a command is killed, because a report states a lasting fact. A lost or late message can only make
-the others wait. The reports are signed with a key derived from corosync's authkey, which all nodes have or
-have agreed on (key_agreement.py). A report counts only if it quotes the random number of the receiver's run, so
-recorded messages of an earlier attempt are void.
+This holds at whatever point a command is killed, because a report remains true afterwards. A lost or late message can
+only make the others wait. The reports are signed with a key derived from corosync's authkey, which all nodes have or
+have agreed on (key_agreement.py). A report is accepted only if it echoes the random id of the receiver's current run,
+so messages from an earlier attempt cannot be replayed.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ _TEXTS = ("version", "config", "host", "problem")  # the facts that a dry run us
 
 
 class Stage(IntEnum):
-    """The progress of a node.
+    """The last stage of the changeover that a node has completed.
 
-    READY:     all checks; nothing has been changed.
+    READY:     all checks have passed; nothing has been changed.
     RELEASED:  the resources run without Pacemaker, and the local resource manager of Proxmox VE has stopped.
     UNMANAGED: no program manages resources.
     STOPPED:   no cluster stack runs, and the old one cannot start by itself.
@@ -98,7 +98,7 @@ class Lockstep:
         self._runs: dict[NodeId, str] = {}  # the latest run of each node, which has to be quoted
 
     def set_secret(self, secret: bytes) -> None:
-        """Use this key. Call this before the first report."""
+        """Derive the key that signs the reports from `secret`. Call this before the first report."""
         self.has_key = secret != NO_KEY
         self._key = hmac.digest(secret, b"clusterd import", hashlib.sha256)
 
@@ -151,7 +151,7 @@ class Lockstep:
         self.facts = {**self.facts, **facts}
 
     def behind(self, stage: Stage) -> list[NodeId]:
-        """Return the other nodes that have not completed this stage in the same direction."""
+        """Return the other nodes that have not completed this stage for the same target stack."""
         return [
             node
             for node in self._others
@@ -159,7 +159,7 @@ class Lockstep:
         ]
 
     def unfinished(self) -> list[NodeId]:
-        """Return the nodes that still need this node's reports to change in the same direction."""
+        """Return the nodes with the same target stack that have not reached STOPPED, and so still need reports."""
         return sorted(
             node
             for node, report in self.reports.items()
@@ -167,5 +167,5 @@ class Lockstep:
         )
 
     def opposed(self) -> list[NodeId]:
-        """Return the nodes whose command works in the other direction."""
+        """Return the nodes that are switching in the opposite direction."""
         return sorted(node for node, report in self.reports.items() if report.target != self.target)

@@ -1,4 +1,4 @@
-"""Reads corosync's configuration and key, and returns the configuration for clusterd, or for the way back."""
+"""Reads corosync's configuration and key, and converts the configuration to clusterd's format and back."""
 
 from __future__ import annotations
 
@@ -55,10 +55,11 @@ def convert(text: bytes, identities: Mapping[NodeId, str], names: Mapping[NodeId
 
 
 def try_conversion(text: bytes, names: Mapping[NodeId, str], findings: Findings) -> ClusterConfig | None:
-    """Return the configuration as this host's daemon will load it, but with invented public keys.
+    """Return the configuration as this host's daemon will load it, but with placeholder public keys.
 
-    Add all conversions, warnings and problems to `findings`. Return None after a problem.
-    names: the host names of other nodes, as far as they are known.
+    Add all conversions, warnings and problems to `findings`. Return None if there is a problem.
+
+    names: the host names of the other nodes, where known.
     """
     file, own = str(CONFIG), {one.ip for one in list_addresses()}
     try:
@@ -99,7 +100,7 @@ def _refuse(findings: Findings, problems: list[Problem]) -> None:
 
 
 def _warn_about_token(edits: LineEdits, config: ClusterConfig, findings: Findings) -> None:
-    """Warn if clusterd waits less long for a silent node. When Pacemaker connects, it sets a missing `token`."""
+    """Warn if clusterd's token timeout will be shorter than corosync's. Pacemaker sets a missing `token` itself."""
     values, others = edits.values(edits.root.merged("totem")), max(len(config.votes) - 2, 0)
     token, after = int(values.get("token", 0)), round(config.transport.totem.token * 1000)
     before = (token or conversion.TOKEN_MS) + others * int(values.get("token_coefficient", _COEFFICIENT_MS))
@@ -136,7 +137,7 @@ def read_key(config: Path) -> bytes:
 
 
 def describe_copy(key: Path, source: str = "NODE") -> str:
-    """Return how this host gets another node's key, with its permissions."""
+    """Return instructions for copying a key file from another node while preserving its permissions."""
     return f"copy it from another node with scp -p root@{source}:{key} {key}"
 
 
@@ -149,7 +150,7 @@ def needs_new_key(config: Path) -> bool:
 
 
 def is_package_default() -> bool:
-    """Return True if corosync is configured as by Debian's package: its only address is on loopback."""
+    """Return True if corosync has the default configuration of Debian's package, whose only address is 127.0.0.1."""
     try:
         nodes = ConfigDraft(CONFIG.read_bytes()).sections("nodelist", "node")
     except (OSError, ConfigError):
@@ -158,10 +159,10 @@ def is_package_default() -> bool:
 
 
 def convert_back(current: bytes, original: bytes) -> bytes:
-    """Return the configuration for corosync, with the changes since the import.
+    """Return the configuration for corosync, including the changes made since the import.
 
     current:  clusterd's configuration.
-    original: the file before the import. It is the basis unless nodes, links or the quorum device have changed.
+    original: the file before the import. The result is based on it unless nodes, links or the quorum device changed.
     """
     current = _without_lines(current, _find_new_rights(current, original))
     version = max(version_of(current), version_of(original)) + 1
@@ -195,20 +196,20 @@ def convert_back(current: bytes, original: bytes) -> bytes:
 def list_new_commands(current: bytes, original: bytes) -> list[str]:
     """Return the keys of the heuristics whose commands are new since the import.
 
-    corosync must not get them: it runs them as root, but lesser users can change clusterd's configuration.
+    They must not be passed to corosync, which runs them as root: non-root users can change clusterd's configuration.
     """
     return _list_new_keys(current, original, lambda name: "exec_" in name)
 
 
 def list_new_paths(current: bytes, original: bytes) -> list[str]:
-    """Return the keys with a new path on the host. corosync must not get them either: it opens them as root."""
+    """Return the keys whose file path is new since the import. corosync would open those files as root."""
     return _list_new_keys(current, original, lambda name: name.rpartition(".")[2] in _HOST_PATHS)
 
 
 def list_new_rights(current: bytes, original: bytes) -> list[str]:
-    """Return the paths of the other new keys that corosync must not get.
+    """Return the dotted names of other new keys that could grant rights, and so must not be passed to corosync.
 
-    One is `uidgid`: whom corosync admits can make it write to any file, as root.
+    An example is `uidgid`: any user whom corosync admits can make corosync write to any file as root.
     """
     return sorted(set(_find_new_rights(current, original).values()))
 
@@ -242,7 +243,7 @@ def _without_lines(text: bytes, lines: Collection[int]) -> bytes:
 
 
 def _find_changes(current: bytes, original: bytes) -> dict[str, str | None] | None:
-    """Return path -> new value for the keys that have changed since the import, or None if the nodes have."""
+    """Return path -> new value for the keys changed since the import, or None if the set of nodes has changed."""
     nodes = {int(amend.last_value(one, "nodeid")): one for one in ConfigDraft(current).sections("nodelist", "node")}
     identities, names = ({node: amend.last_value(nodes[node], key) for node in nodes} for key in ("identity", "name"))
     try:  # `current` is converted too, because version 0.3.0 imported with fewer conversions
@@ -287,12 +288,12 @@ def write(text: bytes) -> None:
 
 
 def keep_original() -> None:
-    """Copy corosync's configuration for the way back. Raises OSError."""
+    """Save a copy of corosync's configuration, so that the import can be undone. Raises OSError."""
     write_durably(ORIGINAL, CONFIG.read_bytes(), stat.S_IMODE(CONFIG.stat().st_mode))
 
 
 def list_corosync_ids(text: bytes) -> list[int]:
-    """Return the id that corosync uses for each node, in the order of the file. By default, it is the IPv4 address."""
+    """Return corosync's id for each node, in file order. Without a `nodeid`, the id is the node's IPv4 address."""
     root, found = parse(text, []), []
     mask = (1 << 31 if amend.last_value(root.merged("totem"), "clear_node_high_bit") == "yes" else 1 << 32) - 1
     for node in root.merged("nodelist").named("node"):
@@ -303,9 +304,9 @@ def list_corosync_ids(text: bytes) -> list[int]:
 
 
 def read_members(config: ClusterConfig) -> tuple[bool, set[NodeId]]:
-    """Return True if corosync is quorate, and the nodes in its membership. Without a reply, there are none.
+    """Return whether corosync is quorate, and its members. The set is empty if corosync does not reply.
 
-    config: the configuration that has the nodes' ids in clusterd.
+    config: clusterd's configuration, whose node ids are used in the result.
     """
     text = CONFIG.read_bytes()
     output = programs.read_output("corosync-cmapctl", "runtime.members.")

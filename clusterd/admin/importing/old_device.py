@@ -1,4 +1,4 @@
-"""Carries a quorum device over: clusterd connects to the same arbiter, with the certificate of corosync-qdevice."""
+"""Imports a quorum device, so that clusterd connects to the same arbiter with corosync-qdevice's certificate."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def try_arbiter(paths: NodePaths, config: ClusterConfig, findings: Findings) -> 
 
 
 def _describe_repair(config: ClusterConfig, device: DeviceOptions, error: ClientError) -> str:
-    """Return how the arbiter becomes usable for clusterd, while corosync-qdevice keeps its vote."""
+    """Return advice on making the arbiter usable for clusterd without interrupting corosync-qdevice's vote."""
     if isinstance(error, NotFound):  # it is used without TLS
         nodes = [next(iter(node.addresses.values())) for node in config.transport.nodes.values()]
         command = shlex.join(["corosync-qdevice-net-certutil", "-Q", "-n", config.cluster_name, device.host, *nodes])
@@ -79,7 +79,7 @@ def _set_up_hint(device: DeviceOptions) -> str:
 
 
 def _try_heuristics(paths: NodePaths, device: DeviceOptions, findings: Findings) -> None:
-    """Warn about commands that fail with the daemon's rights. corosync-qdevice runs them as root."""
+    """Warn about heuristics commands that fail as the daemon's user. corosync-qdevice runs them as root."""
     heuristics, nothing = device.heuristics, subprocess.DEVNULL
     for name, command in heuristics.commands if heuristics.mode != "off" else ():
         try:
@@ -99,7 +99,7 @@ def _try_heuristics(paths: NodePaths, device: DeviceOptions, findings: Findings)
 
 
 def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], None]) -> str | None:
-    """Give the cluster the certificate, and wait for the arbiter's vote. Return a warning if there is none."""
+    """Store corosync-qdevice's credentials in the tree and wait for the arbiter's vote. Return a warning on failure."""
     assert config.device is not None
     warning = f"the arbiter {config.device.host} does not vote for this node, so the cluster tolerates fewer failures"
     try:
@@ -121,7 +121,7 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
 
 
 def check_way_back(client: Client, config: ClusterConfig, text: bytes) -> None:
-    """Raise Conflict if corosync-qdevice needs clusterd's certificate for the arbiter, but lacks it.
+    """Raise Conflict if corosync-qdevice could not use the arbiter after an undo, such as for lack of a certificate.
 
     text: the configuration for corosync.
     """

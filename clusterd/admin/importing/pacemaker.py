@@ -1,7 +1,7 @@
-"""Puts Pacemaker into maintenance mode, in which resources keep running without it, and ends that mode.
+"""Turns Pacemaker's maintenance mode on and off. In that mode, resources keep running even if Pacemaker stops.
 
-The mode is part of Pacemaker's configuration. It therefore also holds after all nodes have restarted Pacemaker on
-another cluster stack.
+The mode is stored in Pacemaker's configuration, so it persists when all nodes restart Pacemaker on another cluster
+stack.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def read_version() -> tuple[int, int]:
 
 
 def check_tools() -> None:
-    """Raise ClientError unless Pacemaker is new enough, and all commands that the change needs answer."""
+    """Raise ClientError unless Pacemaker is new enough and the command-line tools for the changeover work."""
     if (version := read_version()) < OLDEST:
         raise Conflict(f"Pacemaker {version[0]}.{version[1]} is too old", "update it first")
     for command in (("crm_attribute", "--version"), ("crm_resource", "--version"), _STATUS):
@@ -48,7 +48,7 @@ def in_maintenance() -> bool:
 
 
 def begin_maintenance() -> None:
-    """Release all resources. They keep running. Raises Failed."""
+    """Turn on maintenance mode. The resources keep running, but are no longer managed. Raises Failed."""
     programs.run(*_PROPERTY, "--update", "true")
 
 
@@ -60,7 +60,7 @@ def end_maintenance() -> None:
 def is_complete(nodes: int) -> bool:
     """Return True if this many nodes are online and Pacemaker knows the state of all resources on them.
 
-    Earlier, it could start a resource that is still running on another node.
+    Until then, Pacemaker could start a resource that is still running on another node.
     """
     if not programs.is_running(PACEMAKER):
         return False

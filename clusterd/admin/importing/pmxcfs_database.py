@@ -1,9 +1,9 @@
 """Reads and writes the database in which pmxcfs stores the cluster's files.
 
-Its only table, `tree`, has a row for each file and directory. Row 0 is the root, whose version is that of the whole
-tree. Each change increases this version by one, so it continues as the revision of clusterd's tree, and later as the
-version in a new database. When pmxcfs starts, the node with the highest version provides the files for all nodes. A
-node whose files are older than those of the others therefore does no harm.
+Its only table, `tree`, has a row for each file and directory. Row 0 is the root, and holds the version of the whole
+tree, which each change increases by one. An import carries this version over as the revision of clusterd's tree, and an
+undo carries it back. When pmxcfs starts, the node with the highest version provides the files for all nodes. A node
+with older files therefore does no harm.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ CREATE TABLE tree (
 
 
 class _Row(NamedTuple):
-    """A row as SQLite returns it. The values of a damaged one have any type."""
+    """A row as SQLite returns it. In a damaged row, the values can be of any type."""
 
     inode: int
     parent: int
@@ -75,7 +75,7 @@ class _Row(NamedTuple):
 
 
 class Version(NamedTuple):
-    """The age of a tree. pmxcfs uses the greatest one, and in a tie that of the node with the lowest id."""
+    """The version of a pmxcfs tree. pmxcfs uses the tree with the highest version; the lowest node id breaks a tie."""
 
     version: int
     mtime: int
@@ -160,9 +160,9 @@ def check_fit(sizes: Mapping[str, int], findings: Findings) -> None:
 
 
 def replace_config(entries: Iterable[Entry], revision: int, text: bytes) -> dict[str, Entry]:
-    """Return the entries by path, with this corosync.conf. Without such a file, pmxcfs would not join the cluster.
+    """Return the entries by path, with `text` as corosync.conf. pmxcfs needs that file to join the cluster.
 
-    revision: that of the change.
+    revision: the revision to give the file.
     """
     found = {entry.path: entry for entry in entries}
     old = found.get(CONFIGURATION)
@@ -178,7 +178,7 @@ def write_entries(path: Path, revision: int, entries: Iterable[Entry]) -> None:
 
     pmxcfs must not be running. If this is interrupted, the old database stays in use. Raises Failed and OSError.
 
-    revision: that of the tree.
+    revision: the revision of clusterd's tree.
     """
     new, old = path.with_name(f"{path.name}.new"), path.with_name(f"{path.name}.before-import")
     new.unlink(missing_ok=True)

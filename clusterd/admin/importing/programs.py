@@ -1,6 +1,6 @@
-"""Stops and starts the programs of the old cluster stack, and those that manage resources.
+"""Stops and starts the programs of the old cluster stack, and the resource managers.
 
-systemd does both if it runs. On other hosts, the programs are found by their names in /proc and started directly.
+systemd is used if it is running. Otherwise, the programs are found by their names in /proc and started directly.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def start(program: Program) -> None:
 
 
 def start_sockets(paths: NodePaths) -> None:
-    """Let programs for corosync and pmxcfs connect to clusterd. With systemd, units of the old names do this."""
+    """Start clusterd-compat's sockets for programs written for corosync and pmxcfs, unless systemd manages them."""
     for name in SERVICES if not service.uses_systemd(paths) else ():
         if not detached.is_running(paths, f"{replaced_units.PROGRAM}-{name}"):
             command = [*module_command("clusterd.compat.listener"), name, "--socket", paths.socket]
@@ -124,13 +124,13 @@ def start_sockets(paths: NodePaths) -> None:
 
 
 def stop_sockets(paths: NodePaths) -> None:
-    """End the effect of `start_sockets`."""
+    """Stop the clusterd-compat processes that `start_sockets` started."""
     for name in SERVICES:
         detached.stop_process(paths, f"{replaced_units.PROGRAM}-{name}")
 
 
 def forbid_start(*stopped: Program) -> None:
-    """Prevent systemd from starting these programs, also at boot and for other units. Raises Failed."""
+    """Mask the units of these programs, so that systemd cannot start them at boot or as dependencies. Raises Failed."""
     if service.has_systemd():
         done = service.systemctl("mask", *(f"{program.unit}.service" for program in stopped))
         if done.returncode:
@@ -138,7 +138,7 @@ def forbid_start(*stopped: Program) -> None:
 
 
 def allow_start(*stopped: Program) -> None:
-    """End the effect of `forbid_start`."""
+    """Unmask the units that `forbid_start` masked."""
     if service.has_systemd():
         service.systemctl("unmask", *(f"{program.unit}.service" for program in stopped))
 

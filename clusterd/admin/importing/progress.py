@@ -1,4 +1,4 @@
-"""Records how far this host is with a change of the cluster stack, so that an interrupted change can be resumed."""
+"""Records this host's progress in switching the cluster stack, so that an interrupted switch can be resumed."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ COMMANDS = {"clusterd": "clusterctl import", "corosync": "clusterctl import --un
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The last change that began on this host.
+    """The progress of this host's most recent switch between corosync and clusterd.
 
-    target:      the stack that the host changes to.
-    cleared:     True once all nodes have stopped the other stack, so that this one may start.
+    target:      the stack that the host is switching to.
+    cleared:     True once all nodes have stopped the other stack, so that the target stack may start.
     finished:    True once the resources are managed again.
     managers:    the units of the programs that managed resources and must be started again.
-    maintenance: True if Pacemaker was in maintenance mode before, so that it must stay in it.
-    unmanaged:   the number of nodes on which Pacemaker did not run, so that it must not wait for them.
+    maintenance: True if Pacemaker was already in maintenance mode, and must stay in that mode afterwards.
+    unmanaged:   the number of nodes that did not run Pacemaker, and are therefore not waited for.
     """
 
     target: Stack

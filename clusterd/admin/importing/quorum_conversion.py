@@ -1,4 +1,4 @@
-"""Converts the section `quorum`. corosync disables options that contradict each other, and clusterd refuses them.
+"""Converts the `quorum` section. It may have contradictory options, which corosync disables but clusterd rejects.
 
 Source: votequorum(5) and corosync-qdevice(8).
 """
@@ -16,7 +16,7 @@ _DISABLED = "corosync has disabled it too"
 
 
 def convert_quorum(edits: LineEdits, nodes: list[Section]) -> None:
-    """Write down the options that corosync really uses. Where these are unsafe, note what changes."""
+    """Rewrite the quorum options to those that corosync actually applies. Replace unsafe ones, and note the change."""
     quorum = edits.root.merged("quorum")
     given = [edits.values(node).get("quorum_votes", "1") for node in nodes]
     if not nodes or not all(re.fullmatch("[0-9]{1,10}", text) for text in given):
@@ -65,7 +65,7 @@ def _convert_options(edits: LineEdits, quorum: Section, votes: list[int]) -> Non
 
 
 def _convert_device(edits: LineEdits, quorum: Section, votes: list[int]) -> int:
-    """Give the quorum device the votes that the daemon would give it after a few seconds, and return them."""
+    """Set the quorum device's votes to the number that the daemon would choose anyway, and return that number."""
     device = quorum.merged("device")
     values, net = edits.values(device), edits.values(device.merged("net"))
     text = values.get("votes", str(len(votes) - 1))

@@ -31,7 +31,7 @@ LEAST_DISK = 256 << 20
 
 
 def check_host(paths: NodePaths, findings: Findings) -> None:
-    """Try what an import needs on this host, whatever the configuration is. This includes writing the store."""
+    """Run the import's checks that do not depend on the configuration, including a trial write of the store."""
     if (programs.is_running(PACEMAKER) or programs.is_running(PMXCFS)) and not replaced_units.is_wanted():
         text = f"{replaced_units.PROGRAM}, which Pacemaker and Proxmox VE need, is not installed on this host"
         findings.refuse(Conflict(text, f"run apt install {replaced_units.PROGRAM}"))
@@ -117,7 +117,7 @@ class ToClusterd(HostChangeover):
                 findings.refuse(Conflict(problem["text"], problem["fix"] or ""), problem["file"], problem["line"])
 
     def _collect(self, fact: str) -> dict[NodeId, Any]:
-        """Return one fact of each node that has reported it."""
+        """Return node id -> value of `fact`, for all nodes that have reported it, including this node."""
         facts = {node: one.facts for node, one in self.lockstep.reports.items()} | {self.config.me: self.lockstep.facts}
         return {node: found[fact] for node, found in facts.items() if found.get(fact) is not None}
 

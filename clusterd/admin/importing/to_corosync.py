@@ -23,7 +23,7 @@ _ROW = 512
 
 
 def check_host(paths: NodePaths, findings: Findings) -> None:
-    """Try what the way back needs on this host, whatever the configuration is."""
+    """Run the checks for undoing an import that do not depend on the configuration."""
     database = pmxcfs_database.PATH
     for program in (COROSYNC, PMXCFS) if database.exists() else (COROSYNC,):
         if not programs.is_installed(program):
@@ -100,9 +100,9 @@ class ToCorosync(HostChangeover):
                 old_device.check_way_back(client, self.config, text)
 
     def _check_nodes(self, original: bytes, findings: Findings) -> None:
-        """Refuse nodes that have joined since the import, and warn of those that were removed.
+        """Refuse the undo if nodes have joined since the import, and warn if nodes were removed.
 
-        The former have neither corosync's key nor its configuration. The latter still have the key.
+        New nodes have neither corosync's key nor its configuration. Removed nodes still have the key.
         """
         names = {node: self.config.name_of(node) for node in self.config.transport.nodes}
         imported = ConfigDraft(old_config.convert(original, {}, names)).sections("nodelist", "node")
@@ -125,7 +125,7 @@ class ToCorosync(HostChangeover):
             findings.warn(text, f"when it does, run corosync-quorumtool -e {votes} in another terminal")
 
     def find_differences(self, findings: Findings) -> None:
-        """Refuse different configurations while clusterd can still make them equal, and warn about them later."""
+        """Refuse differing configurations while clusterd can still synchronize them. After that, only warn."""
         if not (others := self.find_other_configs()):
             return
         text = f"the configuration differs between this host and {others}"
@@ -137,7 +137,7 @@ class ToCorosync(HostChangeover):
             findings.refuse(Conflict(text, "run clusterctl start on all nodes, and wait until they are online"))
 
     def prepare(self) -> None:
-        """Do nothing, because the files are complete."""
+        """Do nothing, because `stop_clusterd` has already written the files for corosync and pmxcfs."""
 
     def start_stack(self) -> None:
         self.free_ports()

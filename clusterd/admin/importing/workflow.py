@@ -31,14 +31,14 @@ class Operator(Protocol):
     confirmed: bool
 
     def note(self, *lines: str) -> None:
-        """Show a conversion, or what this node is waiting for."""
+        """Show lines that describe a configuration change, or what this node is waiting for."""
 
     def confirm(self, question: str, *, in_person: bool = False) -> None:
-        """Raise a ClientError unless the answer is yes. in_person: a confirmation in advance does not count."""
+        """Ask a question, and raise ClientError unless the answer is yes. in_person: ask even if `confirmed`."""
 
 
 class Outcome(NamedTuple):
-    """The result of an import, and in `summary`, one sentence about it."""
+    """The result of an import, and a one-sentence summary."""
 
     result: dict[str, Any]
     summary: str

@@ -85,8 +85,8 @@ def stop_process(paths: NodePaths, name: str) -> None:
 def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
     """Send SIGTERM to a process and wait until it has exited. Raises Failed.
 
-    is_expected: returns True if `pid` is the process to stop. Called when the id can no longer be reused by another
-                 process.
+    is_expected: returns True if `pid` is the process to stop. It is called after a handle to the process has been
+                 opened, so that a reused id cannot redirect the signal.
     """
     try:
         handle = kernel.open_process(pid)

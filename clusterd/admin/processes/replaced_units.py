@@ -1,8 +1,8 @@
-"""Replaces the units of corosync and pmxcfs with units of the same names, which start clusterd-compat.
+"""Replaces the systemd units of corosync and pmxcfs with units of the same names, which start clusterd-compat.
 
-Other packages require these names. Files in /etc/systemd/system take precedence over those of the packages corosync and
-pve-cluster, also while dpkg installs or upgrades these packages. Unlike a diversion, they can wait until this host is
-in a cluster: until then, another cluster may still run on corosync here.
+Other packages require these names. Units in /etc/systemd/system override those of the packages corosync and
+pve-cluster, even while dpkg installs or upgrades these packages. Unlike a dpkg diversion, the replacement can be
+postponed until this host is in a clusterd cluster. Until then, a corosync cluster may still be running here.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ def is_wanted() -> bool:
 
 
 def replace_units() -> list[str]:
-    """Write the units, after stopping the originals. Return the names of those that have changed.
+    """Stop the original units and write their replacements. Return the names of the units that have changed.
 
-    If this host is not in a cluster of clusterd, the units of programs that are already in use stay as they are.
+    If this host is not in a clusterd cluster, the units of programs that are already configured are left alone.
     Raises OSError.
     """
     changed = []
@@ -65,16 +65,16 @@ def replace_units() -> list[str]:
 
 
 def start_enabled() -> None:
-    """Start those of the units that their packages, pcs or an administrator have enabled."""
+    """Start each replaced unit that its package, pcs or an administrator has enabled."""
     for name in replaced_units():
         if _systemctl("is-enabled", name) == 0:
             _systemctl("start", name)
 
 
 def restore_units() -> list[str]:
-    """Stop and remove the units, so that those of the packages become effective again. Return the removed ones.
+    """Stop and remove the replacement units, so that the packages' units apply again. Return the removed names.
 
-    The originals are not started, but remain enabled. Raises OSError.
+    The original units are not started, but remain enabled. Raises OSError.
     """
     removed = replaced_units()
     for name in removed:

@@ -183,7 +183,7 @@ def stop(paths: NodePaths, for_good: bool = False) -> None:
 
 
 def stop_guests(paths: NodePaths) -> None:
-    """Shut down this host's virtual machines, if it has any. Their service stops first, or it would restart some."""
+    """Shut down this host's virtual machines. Stop clusterd-guests first, because it would restart some of them."""
     if uses_systemd(paths) and _has_unit("clusterd-guests"):
         for unit in ("clusterd-guests", "clusterd-guest@*", "clusterd-guests-guard"):
             systemctl("stop", f"{unit}.service")
@@ -210,9 +210,9 @@ def _stop(paths: NodePaths, for_good: bool) -> None:
 
 
 def _stop_listener(paths: NodePaths) -> None:
-    """Stop a daemon that was started manually, by the daemon's user or by the user who created the socket.
+    """Stop a manually started daemon, if it runs as the daemon's user or as the user who created the socket.
 
-    The kernel identifies the process that listens on the socket, because the daemon's own reply could name any process.
+    The process id comes from the socket's peer credentials, because the daemon's own reply could name any process.
     Raises Failed if the process belongs to another user.
     """
     try:
@@ -260,10 +260,10 @@ def process_id(paths: NodePaths) -> int | None:
 
 
 def find_stuck_daemon(state: Path) -> int | None:
-    """Return the id of a process that has locked the store in this state directory, and waits for a disk; else None.
+    """Return the id of a process that holds the store's lock in `state` and is blocked on disk I/O, or None.
 
-    Even a killed daemon keeps the lock until its last thread has left the kernel. This does not take the lock, because
-    a daemon that starts meanwhile would fail.
+    Even a killed daemon keeps the lock until its last thread has left the kernel. This function does not take the lock,
+    because a daemon that starts meanwhile would fail.
     """
     with contextlib.suppress(OSError):
         inode = (state / "store" / "LOCK").stat().st_ino
@@ -275,7 +275,7 @@ def find_stuck_daemon(state: Path) -> int | None:
 
 
 def has_stopped_cleanly(paths: NodePaths) -> bool:
-    """Return False if systemd had to kill the daemon, or saw it fail, when it last stopped it."""
+    """Return False if systemd reports that the daemon failed or had to be killed when it was last stopped."""
     return not uses_systemd(paths) or _unit_property("Result") == "success"
 
 

@@ -1,1 +1,1 @@
-"""Rolls back a command that was interrupted. The files of a join are in clusterd/state/file_swap.py."""
+"""Rolls back interrupted commands. clusterd/state/file_swap.py saves and restores the files that a join replaces."""

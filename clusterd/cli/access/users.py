@@ -145,7 +145,7 @@ def remove(ui: Terminal, name: str, dry_run: bool) -> None:
 
 
 def print_change(ui: Terminal, result: dict[str, Any], already: str = "") -> None:
-    """Print the change in a result, or the text `already` if there is none."""
+    """Print the lines in `result["changed"]`, or the text `already` if nothing was changed."""
     ui.print_answer(result, lambda: "\n".join(result["changed"]) or already)
 
 

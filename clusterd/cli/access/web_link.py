@@ -87,7 +87,7 @@ def _port(ui: Terminal) -> int:
 
 
 def _needs_setup(ui: Terminal) -> bool:
-    """Return True if this host is not in a cluster. Only root can change that on a host with files of its own."""
+    """Return True if this host is not in a cluster. On a running standalone host, return True only for root."""
     if ui.socket() != DEFAULT_SOCKET:
         return False
     try:

@@ -49,7 +49,7 @@ def import_(ui: Terminal, undo: bool, without: tuple[str, ...], yes: bool, dry_r
 
 
 class _Operator:
-    """Talks to the administrator at this terminal (workflow.Operator)."""
+    """Implements workflow.Operator by printing and prompting on this terminal."""
 
     def __init__(self, ui: Terminal, confirmed: bool) -> None:
         self._ui = ui

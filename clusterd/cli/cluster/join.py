@@ -96,7 +96,7 @@ def _describe(result: Mapping[str, Any]) -> str:
 
 @dataclass(frozen=True)
 class Questions:
-    """Answers the questions of a join (new_node.JoinQuestions) from the given files, or else at the terminal."""
+    """Implements new_node.JoinQuestions by reading the given files, or else by prompting on the terminal."""
 
     token_file: str | None = None
     password_file: str | None = None

@@ -80,7 +80,7 @@ def _ask(ui: Terminal, plan: Recovery) -> int:
 
 
 def _repair(ui: Terminal, node: StoppedNode, found: list[Damage], dry_run: bool, confirmed: bool) -> None:
-    """Repair the files and start the daemon. A repair that loses something needs a confirmation."""
+    """Repair the damaged files and start the daemon. Ask for confirmation first if the repair loses data."""
     from clusterd.admin.stopped_node import check_repairable
 
     has_loss, lines = any(one.loss for one in found), [_describe(one) for one in found]

@@ -129,7 +129,7 @@ def _loss(seen: Recovery) -> str:
 
 
 def _revival(seen: Recovery) -> str:
-    """Warn that lost writes may have withdrawn access. No online node can tell which."""
+    """Return a warning that revoked credentials may be valid again if writes are lost, or "" if none can be lost."""
     if not (seen["alarm"] or seen["may_be_lost"] or seen.get("loss") or _damaged_and_later(seen)):
         return ""
     return (

@@ -110,7 +110,7 @@ def restore(
 
 
 def _read(file: str, identity: str | None, passphrase_file: str | None) -> tuple[Backup, bool]:
-    """Return the backup, and whether a passphrase has opened it."""
+    """Read and decrypt the backup. Return it, and whether it was encrypted with a passphrase."""
     from clusterd.admin.backup import archive, origin
 
     def read_passphrase() -> str:
@@ -136,7 +136,7 @@ def _check_origin(backup: Backup, signer: str | None, by_passphrase: bool, clien
 def _confirm_origin(origin: Origin) -> None:
     """Ask whether to restore a backup that is not verified. Raises Denied and Failed.
 
-    --yes does not answer this. Otherwise, a forger would only have to omit the signature to pass a script.
+    --yes does not skip this question. Otherwise, a script would accept any forged backup that has no signature.
     """
     if not origin.doubt:
         return

@@ -113,7 +113,7 @@ def _read(client: Client, path: str) -> Version:
 
 
 def _resolve_conflict(client: Client, copy: PrivateCopy, seen: Version, theirs: Version) -> None:
-    """Ask how to handle another writer's change. Raise Conflict unless `copy` may replace `theirs`."""
+    """Ask the user how to handle a concurrent change. Raise Conflict unless `copy` may overwrite `theirs`."""
     writer, path, revision = _writer(client, theirs), quote(seen.path), theirs.revision
     conflict = Conflict(
         f"{seen.path} was {'changed' if revision else 'removed'} by {writer} while you edited it",

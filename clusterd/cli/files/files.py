@@ -200,7 +200,7 @@ def outcome(ui: Terminal, operation_id: str) -> None:
 
 
 def read_content(file: str | None, most: int = sys.maxsize) -> bytes:
-    """Return the bytes of a local file, or of standard input for None and `-`. Raises Failed, also beyond `most`."""
+    """Read a local file, or standard input for None and `-`. Raises Failed on errors or more than `most` bytes."""
     try:
         if file in (None, "-"):
             if sys.stdin is None:  # closed by the caller (`<&-`), which does not mean an empty file

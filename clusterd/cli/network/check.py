@@ -90,7 +90,7 @@ def check(
 
 
 def _parse_code(text: str) -> str:
-    """Parse a code here, because the command-line parser's error messages would contain the secret."""
+    """Parse a one-time code. click is not used for this, because its error messages would contain the secret."""
     try:
         return one_time_code.parse_code(text)
     except ValueError as error:

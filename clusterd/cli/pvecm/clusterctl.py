@@ -11,7 +11,7 @@ from clusterd.client.errors import ClientError
 
 
 def run_like_clusterctl(function: Callable[[Terminal], None]) -> int:
-    """Call a function with a Terminal, and return 0. Raises Failure with the error and exit status of clusterctl."""
+    """Call a function with a Terminal, and return 0. On error, raise Failure with clusterctl's message and status."""
     ui = Terminal()
     try:
         return run_with_hints(ui, lambda: function(ui))

@@ -1,4 +1,4 @@
-"""Parses pvecm's command line, with options as in Perl's Getopt::Long and errors as in Proxmox VE."""
+"""Parses pvecm's command line. Options follow Perl's Getopt::Long, and error messages match Proxmox VE's."""
 
 from __future__ import annotations
 

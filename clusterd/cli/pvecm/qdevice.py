@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
 
 def setup(address: str, force: bool | None = None, network: str | None = None) -> int:
-    """Ask for a token of clusterd-qnetd, then let the arbiter at this address vote.
+    """Ask for a token from clusterd-qnetd, then set up the arbiter at this address.
 
-    force: replace a configured arbiter, and give it as many votes as Proxmox VE does if the number of nodes is odd.
+    force: replace a configured arbiter, and allow an odd number of nodes, with as many arbiter votes as in Proxmox VE.
     """
     from clusterd.admin.quorum_device import Arbiter
     from clusterd.cli.cluster.arbiter import set_up_here

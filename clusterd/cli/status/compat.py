@@ -1,4 +1,4 @@
-"""`compat status`: lists the programs that were written for corosync or pmxcfs, and what keeps others from working."""
+"""`compat status`: lists the connected programs written for corosync or pmxcfs, and why others cannot connect."""
 
 from __future__ import annotations
 

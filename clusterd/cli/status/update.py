@@ -1,4 +1,4 @@
-"""`update status`: shows which version each node runs, what the cluster uses, and the next step of an update."""
+"""`update status`: shows each node's version, the cluster's active store level, and the next step of an update."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ class Cfg:
         return CfgSession(self, client)
 
     def stop(self, node: NodeId, reason: str) -> CsError:
-        """Have a member leave the cluster cleanly and end its daemon."""
+        """Make a member leave the cluster cleanly and stop its daemon."""
         try:
             self.programs.handlers.admin.stop_node(node, reason)
         except ClusterError as error:
@@ -64,7 +64,7 @@ class Cfg:
         return CsError.OK
 
     def shutdown_timeout(self) -> float:
-        """Return the seconds for which a shutdown waits for answers. Like corosync, ignore a key of another type."""
+        """Return the seconds that a shutdown waits for answers. Like corosync, ignore the key unless it is a u32."""
         cmap = self.programs.services.get("cmap")
         value = cmap.settings.keys.get("cfg.shutdown_timeout") if isinstance(cmap, Cmap) else None
         if value is None or value.kind is not Kind.UINT32:
@@ -98,7 +98,7 @@ class CfgSession(CorosyncSession):
         self._service.shutdown.remove(self.client)
 
     def _ring_status(self, message: bytes) -> bytes:
-        """Return each link's name and states: n for this node, the bits for others, so 3 if the link is up."""
+        """Return each link's name and a character per node: n for this node, else the state bits (3 means up)."""
         node = self._service.node
         names, states = [], []
         paths = {peer: self._service.links(peer) for peer in sorted(node.active_config.config.transport.nodes)}
@@ -115,7 +115,7 @@ class CfgSession(CorosyncSession):
         return response(1, CsError.NOT_SUPPORTED)
 
     def _kill_node(self, message: bytes) -> bytes:
-        """u32 node @16, u16 length of the reason @24, reason @26."""
+        """Stop a member's daemon. Fields: u32 node at offset 16, u16 length of the reason at 24, reason at 26."""
         number, length = struct.unpack_from("=I4xH", message, 16)
         configuration = self._service.node.configuration
         if configuration is None or number not in configuration.members:
@@ -127,7 +127,7 @@ class CfgSession(CorosyncSession):
         return response(8, error)
 
     def _try_shutdown(self, message: bytes) -> bytes | Coroutine[Any, Any, bytes]:
-        """u32 flags @16."""
+        """Handle a request to shut down this node. Fields: u32 flags at offset 16."""
         flags: int = struct.unpack_from("=I", message, 16)[0]
         found = self._service.shutdown.request(self.client, flags, self._service.shutdown_timeout())
         return response(9, found) if isinstance(found, CsError) else self._await_shutdown(found)
@@ -136,12 +136,12 @@ class CfgSession(CorosyncSession):
         return response(9, await outcome)
 
     def _reply_to_shutdown(self, message: bytes) -> bytes:
-        """u32 answer @16: 1 to agree."""
+        """Record a program's answer to a shutdown request. Fields: u32 answer at offset 16 (1 to agree)."""
         agrees = struct.unpack_from("=I", message, 16)[0] != 0
         return response(13, self._service.shutdown.answer(self.client, agrees))
 
     def _node_addresses(self, message: bytes) -> bytes:
-        """u32 node @16; 0: this one."""
+        """Return a node's IP addresses. Fields: u32 node at offset 16 (0 for this node)."""
         node: int = struct.unpack_from("=I", message, 16)[0] or self._service.node.me
         addresses = [ipaddress.ip_address(text) for text in self._service.addresses(node).values()]
         if not addresses:
@@ -153,9 +153,7 @@ class CfgSession(CorosyncSession):
         return response(12, body=struct.pack("=I4x", self._service.node.me))
 
     async def _reload(self, message: bytes) -> bytes:
-        """Do the same as `clusterctl config reload`. Fail if somebody has edited the copy that corosync's tools
-        read.
-        """
+        """Reload like `clusterctl config reload`. Fail if the copy of corosync.conf for corosync's tools was edited."""
         programs, config = self._service.programs, self._service.node.active_config.config
         if await asyncio.to_thread(config_copy.is_edited, config_copy.FILE, config.text, config.config_version):
             text = f"{config_copy.FILE} was edited, but has no effect: edit {CONFIG_FILE} instead"
@@ -176,7 +174,7 @@ class CfgSession(CorosyncSession):
         return response(15)
 
     def _node_status(self, message: bytes) -> bytes:
-        """u32 node @16, u32 version of the answer @24."""
+        """Return the state of the links to a node. Fields: u32 node at offset 16, u32 response version at 24."""
         number, version = struct.unpack_from("=I4xI", message, 16)
         node = self._service.node
         if number not in node.active_config.config.transport.nodes:

@@ -6,10 +6,10 @@ group at a time. Deliberate differences from corosync:
 - A multicast waits while the ring has no room or its members are synchronizing. The library reports CS_ERR_TRY_AGAIN
   only when its buffer of 1 MiB is full. corosync loses such a multicast, or refuses it.
 - A connection that has left its group may join again, even before its leave is complete.
-- Multicasts without copying (cpg_zcb_*) are refused, as in newer versions of corosync. This process must not map files
+- Zero-copy multicasts (cpg_zcb_*) are refused, as in newer versions of corosync. This process must not map files
   that programs can truncate.
-- libcpg copies lists of members into arrays of MAX_MEMBERS entries without checking their length. So programs cannot
-  join a group that has as many members. If a group still grows beyond that, they are disconnected.
+- libcpg copies lists of members into arrays of MAX_MEMBERS entries without checking their length. Programs therefore
+  cannot join a group of that size. If a group grows larger anyway, its libcpg programs are disconnected.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ class CpgSession:
     # -- messages --------------------------------------------------------------------------------------------
 
     def _take_result(self, send: Callable[[bytes], CsError | None], message: bytes) -> CsError | None:
-        """Send a message, unless this was done when its request was received before."""
+        """Return the stored result of a postponed request if there is one. Otherwise, call `send`."""
         result, self._result = self._result, None
         return result or send(message)
 
@@ -246,7 +246,7 @@ class CpgSession:
             self.client.resume()
 
     def _refuse_buffer(self, message: bytes) -> None:
-        """Refuse a multicast without copying. clusterd-compat deletes the file that the library has created for it."""
+        """Refuse a zero-copy request. clusterd-compat deletes the buffer file that the library has created."""
         self.client.respond(response(Response.BUFFER, CsError.NOT_SUPPORTED))
 
     # -- lists -----------------------------------------------------------------------------------------------
@@ -326,7 +326,7 @@ class Membership:
             self._session.client.send_event(wire.message_head(message), message.payload)
 
     def _on_fragment(self, message: GroupMessage) -> None:
-        """Pass on a part of a large message, but not if parts before it are missing."""
+        """Forward a fragment of a large message to the program, unless the program missed the first fragment."""
         fragment = wire.decode_fragment(bytes(message.payload))
         if fragment is None:
             return

@@ -64,7 +64,7 @@ class Event(IntEnum):
 
 
 class Part(IntEnum):
-    """The place of a fragment in its message."""
+    """The position of a fragment in its message."""
 
     FIRST = 1
     CONTINUED = 2
@@ -72,7 +72,7 @@ class Part(IntEnum):
 
 
 class Listed(IntEnum):
-    """The content of an iteration."""
+    """The scope of an iteration: group names, the members of one group, or the members of all groups."""
 
     NAMES = 1
     ONE_GROUP = 2
@@ -107,7 +107,7 @@ SIZES: dict[int, int] = {
 
 
 class JoinRequest(NamedTuple):
-    """length: the length of the group's name as given by the program; it may exceed that of `group`."""
+    """A request to join a group. length: the name length that the program sent, which may exceed `len(group)`."""
 
     length: int
     group: bytes
@@ -135,7 +135,7 @@ def read_group(message: bytes) -> bytes:
 
 
 def read_iteration(message: bytes) -> tuple[bytes, int]:
-    """Return the group's name, which is random unless the type is ONE_GROUP, and the type."""
+    """Return the group name and the iteration type. The name is garbage unless the type is ONE_GROUP."""
     length, name, kind = _NAME_NUMBER.unpack_from(message)
     return name[:length], kind
 
@@ -195,7 +195,7 @@ _FRAGMENT_HEAD = struct.Struct("!IB")  # in the group message: size of the whole
 
 
 def change_event(change: GroupChange) -> bytes:
-    """Return the event for a new membership. Its counts and its lists are in a different order."""
+    """Encode a membership change. The counts are ordered members, joined, left; the lists members, left, joined."""
     rows = [
         *(_MEMBER.pack(node, pid, 0) for node, pid in change.members),
         *(_MEMBER.pack(node, pid, reason) for (node, pid), reason in change.left),
@@ -208,7 +208,7 @@ def change_event(change: GroupChange) -> bytes:
 
 
 def message_head(message: GroupMessage) -> bytes:
-    """Return the event for a message, up to its payload."""
+    """Return the header of the event that delivers a message. The payload is not included."""
     group, size = message.group, len(message.payload)
     # the numbers instead of the enums' members save a tenth of the time
     return _GROUP_EVENT.pack(5, _GROUP_EVENT.size + size, 1, len(group), group, size, *message.sender)
@@ -222,7 +222,7 @@ def message_events(message: GroupMessage) -> list[bytes]:
 
 
 def ring_event(ring: RingId, members: Sequence[NodeId]) -> bytes:
-    """Return the event for a new ring. The list begins inside the padding of the structure, which is sent as well."""
+    """Encode the event for a new ring. The member list starts in the C structure's padding, so 4 spare bytes follow."""
     nodes = struct.pack(f"={len(members) + 1}I", *members, 0)
     return response(Event.RING, CsError.OK, _RING.pack(ring.rep, ring.seq) + struct.pack("=I", len(members)) + nodes)
 

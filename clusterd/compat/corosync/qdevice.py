@@ -1,11 +1,11 @@
-"""Counts the vote that an external corosync-qdevice casts, for programs written for corosync only.
+"""Counts the vote of an external corosync-qdevice. The vote affects only programs written for corosync.
 
 Normally, clusterd itself connects to the arbiter, and refuses corosync-qdevice. If corosync.conf has a quorum device
 without `net.host`, corosync-qdevice can register here. It repeats its vote every few seconds.
 
 A vote counts for one ring, and until `quorum.device.timeout` has passed. clusterd cannot know when the arbiter last
-answered corosync-qdevice, so the vote may outlast the arbiter's. Therefore, it neither extends a lease nor allows a
-write.
+answered corosync-qdevice, so the vote may still count after the arbiter has withdrawn it. The vote therefore neither
+extends a lease nor allows a write.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class ExternalDevice:
         return error
 
     def poll(self, name: str, cast: bool, ring: tuple[int, int]) -> CsError:
-        """Count a vote until the timeout. ring: representative and number of the ring that it is for."""
+        """Record the device's vote until it times out. ring: the representative and sequence number of its ring."""
         if (error := self._check_name(name)) is not CsError.OK:
             return error
         configuration = self._node.configuration

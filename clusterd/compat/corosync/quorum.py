@@ -1,9 +1,9 @@
-"""The service `quorum`: reports whether this node's part of the cluster may act.
+"""The service `quorum`: reports whether this node's partition has quorum.
 
 A program uses one of two models of the library, which differ in their events. Model 0 has one event, with the verdict
 and the members. In model 1, an event with the new members precedes the verdict.
 
-Programs receive the weaker of clusterd's verdicts, as on corosync (verdict_service.py).
+As on corosync, the verdict that programs receive depends only on the votes (verdict_service.py).
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ class QuorumSession(CorosyncSession):
         return response(0, body=struct.pack("=I4x", self._service.is_quorate()))
 
     def _start_tracking(self, message: bytes) -> bytes:
-        """u32 flags @16."""
+        """Send the quorum state now, on changes, or both, as the flags request. Fields: u32 flags at offset 16."""
         flags: int = struct.unpack_from("=I", message, 16)[0]
         if flags & (CURRENT | CHANGES):
             self.send_members()
@@ -118,7 +118,7 @@ class QuorumSession(CorosyncSession):
         return response(4, body=_HAS_PROVIDER)
 
     def _initialize_model(self, message: bytes) -> bytes:
-        """u32 model @16."""
+        """Select the version of the library's interface. Fields: u32 model at offset 16."""
         model: int = struct.unpack_from("=I", message, 16)[0]
         if model > 1:
             return response(5, CsError.INVALID_PARAM, _HAS_PROVIDER)
@@ -135,5 +135,5 @@ class QuorumSession(CorosyncSession):
 
 
 def _nodes(nodes: Sequence[NodeId]) -> bytes:
-    """Return the end of an event. corosync adds four bytes, because the list begins inside its structure's padding."""
+    """Encode the node list that ends an event. Add 4 bytes as corosync does, because the list starts in padding."""
     return struct.pack(f"={len(nodes)}I4x", *nodes)

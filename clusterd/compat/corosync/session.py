@@ -23,8 +23,8 @@ class Request(NamedTuple):
 
     size:   the minimum size in bytes, header included.
     answer: returns the response, or a coroutine that returns it. Called with the session and the request.
-    public: True if every admitted program may send it. Otherwise, only those that may control the node.
-    reply:  the id of its response, which a refusal also has.
+    public: True if every admitted program may send it. Otherwise, the program needs `may_control`.
+    reply:  the response id to use when the request is refused.
     """
 
     size: int

@@ -1,6 +1,7 @@
 """Asks the programs that track shutdowns, such as Pacemaker, before this node stops.
 
-All of them must agree, unless the request is to stop regardless of their answers. A program that ends has agreed.
+All of them must agree, unless the request is to stop regardless of their answers. A program that exits
+counts as agreeing.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class _Request:
 
 
 class Shutdown:
-    """Decides on requests to stop this node. stop: stops it for the given reason, and returns the result."""
+    """Decides whether to stop this node on request. stop: stops the node for a given reason and returns the result."""
 
     def __init__(self, stop: Callable[[str], CsError]) -> None:
         self._stop = stop
@@ -49,7 +50,7 @@ class Shutdown:
         self._request: _Request | None = None
 
     def add(self, client: Client) -> None:
-        """Ask this program from now on, also about a present request."""
+        """Register a program to be asked before each shutdown, including a shutdown that is already pending."""
         if client not in self._trackers:
             self._trackers[client] = None
             if self._request is not None:
@@ -57,7 +58,7 @@ class Shutdown:
                 self._ask(client)
 
     def remove(self, client: Client) -> None:
-        """Forget a program. Its own request ends, too."""
+        """Unregister a program, and cancel its shutdown request if it has one."""
         self._trackers.pop(client, None)
         request = self._request
         if request is not None:

@@ -1,6 +1,6 @@
-"""Follows the verdict that corosync's services report: whether the votes in the active ring suffice.
+"""Tracks the quorum verdict that corosync's services report: whether the active ring has enough votes.
 
-clusterd's own clients receive a stronger verdict (docs/reference/quorum.md, "The verdict for corosync's programs").
+clusterd's own clients receive a stricter verdict (docs/reference/quorum.md, "The verdict for corosync's programs").
 """
 
 from __future__ import annotations
@@ -47,5 +47,5 @@ class VerdictService:
             self.on_verdict(before)
 
     def on_verdict(self, before: Verdict) -> None:
-        """Report how the verdict has changed in an unchanged ring."""
+        """Notify programs of a verdict change within the same ring. before: the previous verdict."""
         raise NotImplementedError

@@ -132,7 +132,7 @@ class VotequorumSession(CorosyncSession):
         self.client.send_event(response(3, body=head + b"".join(struct.pack("=II", *state) for state in states)))
 
     def _get_info(self, message: bytes) -> bytes:
-        """i32 node @16; 0: this one."""
+        """Return a node's votes and the quorum state. Fields: i32 node at offset 16 (0 for this node)."""
         programs = self._service.programs
         node: int = struct.unpack_from("=i", message, 16)[0] or programs.node.me
         core = programs.node.votequorum
@@ -147,13 +147,13 @@ class VotequorumSession(CorosyncSession):
         return response(1, body=_INFO.pack(node, row.state, row.votes, *numbers, status.device.encode()[:254]))
 
     def _set_expected(self, message: bytes) -> Coroutine[Any, Any, bytes]:
-        """u32 votes @16."""
+        """Set the expected votes. Fields: u32 votes at offset 16."""
         votes: int = struct.unpack_from("=I", message, 16)[0]
         is_news = votes != self._service.verdict.expected
         return self._change(f"set expected votes to {votes}", partial(self._service.set_expected, votes), is_news)
 
     def _set_votes(self, message: bytes) -> bytes | Coroutine[Any, Any, bytes]:
-        """u32 votes @16, i32 node @20."""
+        """Set a node's votes. Fields: u32 votes at offset 16, i32 node at 20."""
         votes, node = struct.unpack_from("=Ii", message, 16)
         config = self._service.programs.node.active_config.config
         if node not in config.votes:
@@ -164,7 +164,7 @@ class VotequorumSession(CorosyncSession):
     async def _change(self, text: str, change: Callable[[], Coroutine[Any, Any, None]], is_news: bool) -> bytes:
         """Make a change and return the response. Add an entry to the cluster log, unless nothing is changed.
 
-        text: describes the change, without its subject.
+        text: describes the change, starting with a verb.
         """
         programs = self._service.programs
         try:
@@ -177,7 +177,7 @@ class VotequorumSession(CorosyncSession):
         return response(0)
 
     def _start_tracking(self, message: bytes) -> bytes:
-        """u64 context @16, u32 flags @24."""
+        """Send the state now, on changes, or both. Fields: u64 context at offset 16, u32 flags at 24."""
         context, flags = struct.unpack_from("=QI", message, 16)
         if flags & (CURRENT | CHANGES):
             verdict = self._service.verdict
@@ -194,26 +194,29 @@ class VotequorumSession(CorosyncSession):
         return response(0, CsError.OK if known else CsError.NOT_EXIST)
 
     def _register_device(self, message: bytes) -> bytes:
-        """Name @16."""
+        """Register a quorum device. Fields: name at offset 16."""
         error = self._service.device.register(_name(message, 16))
         self.is_device |= error is CsError.OK
         return response(0, error)
 
     def _unregister_device(self, message: bytes) -> bytes:
-        """Name @16. `corosync-quorumtool -f` sends this, too."""
+        """Unregister the quorum device, as `corosync-quorumtool -f` also does. Fields: name at offset 16."""
         return response(0, self._service.device.unregister(_name(message, 16)))
 
     def _rename_device(self, message: bytes) -> bytes:
-        """Refuse, because the device must have the same name at all nodes. No known program sends this."""
+        """Refuse to rename the quorum device, whose name must be the same on all nodes. No known program sends this."""
         return response(0, CsError.NOT_SUPPORTED)
 
     def _poll_device(self, message: bytes) -> bytes:
-        """Name @16, i32 1 to vote for the ring @272, u32 representative @280, u64 number of the ring @288."""
+        """Record the quorum device's vote for a ring.
+
+        Fields: name at offset 16, i32 vote (1 to cast it) at 272, u32 representative at 280, u64 ring number at 288.
+        """
         cast, representative, number = struct.unpack_from("=i4xI4xQ", message, 272)
         return response(0, self._service.device.poll(_name(message, 16), cast != 0, (representative, number)))
 
     def _allow_master_wins(self, message: bytes) -> bytes:
-        """Name @16, u32 1 to allow it @272."""
+        """Handle a request to set `master_wins`. Fields: name at offset 16, u32 (1 to allow) at 272."""
         allow = struct.unpack_from("=I", message, 272)[0] != 0
         return response(0, self._service.device.allow_master_wins(_name(message, 16), allow))
 

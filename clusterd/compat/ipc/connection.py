@@ -116,10 +116,9 @@ class Connection:
     # -- requests ------------------------------------------------------------------------------------------------
 
     def _on_readable(self) -> None:
-        """Count the announced requests.
+        """Read from the socket, where each byte announces one request in the ring buffer.
 
-        The bytes are read even while the session postpones a request, because libqb would wait actively for room in the
-        socket.
+        Keep reading even while the session postpones a request, because libqb busy-waits if the socket is full.
         """
         try:
             data = self._socket.recv(_BYTES)
@@ -139,7 +138,7 @@ class Connection:
                 self._loop.call_soon(self._poll)
 
     def _poll(self) -> None:
-        """Look for a request once per iteration of the loop, so that the ring never waits for more than one."""
+        """Poll for a request once per event loop iteration, so that cluster traffic waits for at most one request."""
         if not self.closed:
             self._on_readable()
         self._polling = not self.closed and time.monotonic() < self._poll_until

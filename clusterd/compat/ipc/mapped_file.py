@@ -1,11 +1,11 @@
-"""Maps files that other processes can change, for the kernel only.
+"""Maps files that other processes can change. Only the kernel ever accesses the mapped memory.
 
-A client may truncate its file at any time. An access to the missing part of a mapping would kill this process with
-SIGBUS. The kernel, in contrast, only returns an error. So this process never accesses the mapping itself. It needs the
-mapping to keep the file in memory, and to name a semaphore in it (semaphore.py).
+A client may truncate its file at any time. Accessing the missing part of the mapping would kill this process with
+SIGBUS, whereas a system call only returns an error. This process uses the mapping only to keep the file in memory, and
+to pass addresses to the kernel, such as that of a semaphore (semaphore.py).
 
-It also lets the kernel copy into the mapping, instead of writing to the file. A write would wait for the file's lock,
-which a client can hold indefinitely, by a write from memory that its own FUSE file system backs. Reads take no lock.
+To write, this process has the kernel copy into the mapping, because write(2) would wait for the file's lock. A client
+can hold that lock indefinitely by writing from memory backed by its own FUSE file system. Reads take no lock.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Creates the files of libqb's ring buffers (rings.py). clusterd-compat uses this module without loading more.
+"""Creates the files of libqb's ring buffers (rings.py). It is separate so that clusterd-compat stays small.
 
 Source: libqb's ringbuffer.c.
 """
@@ -34,7 +34,7 @@ def create_files(directory: str, service: str, max_message: int, uid: int, gid: 
 
     directory: a new directory. The files belong to the client, so it can change them, but not create others.
 
-    Raises OSError, also if the memory would not suffice. The caller removes the directory.
+    Raises OSError, including when shared memory is too full. The caller removes the directory.
     """
     size, names = data_size(max_message), ring_names(directory, service)
     disk = os.statvfs(directory)

@@ -30,9 +30,9 @@ _SINGLE, _BATCH = 4096, 65536  # bytes read at once, for one chunk and for sever
 
 
 class _Ring:
-    """The part that both directions have in common.
+    """The base class of RequestRing and OutputRing.
 
-    header, data: descriptors of both files. The caller closes them after `close`.
+    header, data: the descriptors of the ring's two files. The caller closes them after `close`.
     """
 
     def __init__(self, header: int, data: int, max_message: int) -> None:
@@ -91,7 +91,7 @@ class RequestRing(_Ring):
         return messages
 
     def release(self) -> None:
-        """Return the room of the taken messages to the client, if there are any. Raises OSError."""
+        """Free the ring space of the messages that `take` returned, so that the client can reuse it. Raises OSError."""
         taken, self._taken = self._taken, 0
         if taken:
             # In this order. Otherwise, the client would see equal positions with a count above zero: a full ring.
@@ -119,7 +119,7 @@ class OutputRing(_Ring):
         self._read_position = 0  # the client's, when it was last read
 
     def write(self, messages: Iterable[tuple[bytes, bytes | memoryview]]) -> int:
-        """Write the first messages, as many as there is room for. Return their number.
+        """Write as many messages as fit, in order. Return the number written.
 
         messages: each as a header and a payload.
 

@@ -35,9 +35,9 @@ def _operation(change: int) -> ctypes.c_long:
 class SharedSemaphore:
     """A semaphore in a file that another process also maps.
 
-    offset: its position.
+    offset: the semaphore's position in the file, in bytes.
 
-    Raises OSError on machines with another architecture.
+    Raises OSError on architectures other than x86_64 and aarch64.
     """
 
     def __init__(self, file: MappedFile, offset: int) -> None:

@@ -158,7 +158,7 @@ class IpcServer:
         return connection
 
     def load(self, program: str) -> None:
-        """Load the services of a program in the table, without blocking the loop for their modules."""
+        """Create the services for `program` (corosync or pve2). Import them in a thread, so the loop is not blocked."""
         loaded = log_failure(self._loop.run_in_executor(None, self._services.load, program))
         loaded.add_done_callback(lambda _: self._services.create(program))
 

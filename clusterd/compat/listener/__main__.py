@@ -48,7 +48,7 @@ _REPEAT = 60.0
 
 
 async def repeat(job: Callable[[], Coroutine[Any, Any, None]], log: Log) -> None:
-    """Run a job again after an unexpected error. The programs do not need it, so they must not end with it."""
+    """Run a job forever, restarting it after unexpected errors. A failed job must not disconnect the programs."""
     while True:
         try:
             await job()

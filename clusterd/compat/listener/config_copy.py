@@ -87,7 +87,7 @@ def update(path: Path, text: bytes) -> Path | None:
 
 
 def is_edited(path: Path, text: bytes, version: int) -> bool:
-    """Return True if a program or a user has changed the copy. An outdated copy has an older version.
+    """Return True if a program or a user has edited the copy. A copy with an older version is merely outdated.
 
     text, version: the active configuration.
     """
@@ -103,7 +103,7 @@ def is_edited(path: Path, text: bytes, version: int) -> bool:
 def is_being_edited(path: Path, text: bytes, version: int) -> bool:
     """Return True if the copy was edited in the last minute.
 
-    pcs edits the copies on all nodes, then reloads on one, which must report that the edit has no effect.
+    pcs edits the copies on all nodes, then reloads on one. The edit must still exist then, so that the reload fails.
     """
     if not is_edited(path, text, version):
         return False
@@ -113,7 +113,10 @@ def is_being_edited(path: Path, text: bytes, version: int) -> bool:
 
 
 def _keep(path: Path, text: bytes) -> Path:
-    """Store a text beside the file, unless there is already a copy of it, such as that of `clusterctl import`."""
+    """Back up `text` next to `path`, and return the path of the backup.
+
+    Reuse an identical backup if there is one, such as that made by `clusterctl import`.
+    """
     for other in sorted(path.parent.glob(f"{path.name}.*")):
         if read_if_present(other) == text:
             return other

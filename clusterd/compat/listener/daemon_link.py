@@ -1,4 +1,4 @@
-"""Connects clusterd-compat with the daemon, again after each restart of the daemon."""
+"""Connects clusterd-compat to the daemon, and reconnects after each restart of the daemon."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class DaemonLink:
         self._served: set[int] = set()
 
     async def follow(self) -> None:
-        """Stay connected to the daemon. Return only if it belongs to another version, and log that."""
+        """Stay connected to the daemon. Log an error and return only if the daemon has a different protocol version."""
         reported = False
         while True:
             try:
@@ -70,7 +70,7 @@ class DaemonLink:
                 self._checks.pop(answer.number).set_result(answer)
 
     async def check(self, request: Request) -> Answer:
-        """Return the daemon's decision about a program: EAGAIN if it is not running."""
+        """Ask the daemon whether a program may connect. The answer is EAGAIN if the daemon is not running."""
         away = Answer(Kind.RESULT, request.number, errno.EAGAIN)
         if self._socket is None:
             return away

@@ -100,7 +100,7 @@ class Acceptor:
         task.add_done_callback(self._waiting.pop)
 
     async def _admit(self, sock: socket.socket, service: str, credentials: Credentials) -> None:
-        """Handle a new connection. It ends here, unless it was passed to the daemon."""
+        """Perform the handshake with a new connection, then close this process's copy of the socket."""
         with sock:
             try:
                 first = await asyncio.wait_for(self._loop.sock_recv(sock, _REQUEST.size), _FIRST_MESSAGE)
@@ -128,8 +128,8 @@ class Acceptor:
     async def _hand_over(self, sock: socket.socket, request: Request) -> Answer:
         """Ask the daemon whether a program may connect. If it may, create its files and pass it to the daemon.
 
-        Programs take turns. So their messages cannot fill the socket to the daemon, and the limits on connections and
-        memory count all earlier programs.
+        Programs are handled one at a time, so that their messages cannot fill the socket to the daemon. This also
+        ensures that the limits on connections and memory account for all earlier programs.
         """
         number, process, files = request.number, request.credentials, list[int]()
         async with self._turn:
@@ -170,9 +170,9 @@ def process_name(pid: int) -> str:
 
 
 async def complete_process_name(pid: int) -> str:
-    """Return `process_name`, completed from the command line if the kernel has cut it.
+    """Return `process_name`, completed from the command line if the kernel has truncated it.
 
-    The command line is in the process's own memory. The process can make the read block, which delays only the caller.
+    The command line is in the target process's memory, so that process can block the read. Only the caller is delayed.
     """
     name = process_name(pid)
     if len(name) < _LONGEST_NAME:

@@ -1,4 +1,4 @@
-"""Announces that pmxcfs' replacement is restarting.
+"""Manages the flag file that signals to Proxmox VE that clusterd-compat, which replaces pmxcfs, is restarting.
 
 While the file exists, Proxmox VE's programs repeat their requests for up to 10 seconds. Without it, they fail at once.
 pmxcfs does the same: it creates the file when it stops, and removes it when it has started.

@@ -33,10 +33,10 @@ _VALUES = re.compile(r"[0-9][0-9:.eE+U-]*")
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """The files for one kind of metrics.
+    """The RRD files for one kind of metrics: nodes, guests or storages.
 
-    skipped: the number of values before the time, which are not stored.
-    columns: the names of the values after the time, separated by spaces.
+    skipped: the number of values before the timestamp, which are not stored.
+    columns: the names of the values after the timestamp, separated by spaces.
     """
 
     directory: str
@@ -46,9 +46,9 @@ class Kind:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The files of one version of Proxmox VE.
+    """The RRD file layout of one version of Proxmox VE.
 
-    archives: the averages and maxima that a file keeps: number of steps for each value, number of values.
+    archives: (steps per value, number of values) for each archive of averages and of maxima in a file.
     """
 
     kinds: dict[str, Kind]

@@ -64,7 +64,7 @@ class SharedFiles:
     def remove(self, number: int) -> None:
         """Remove the files of a connection, if they exist.
 
-        Also remove the files that libcpg creates for multicasts without copying, and leaves to the service.
+        Also remove the files that libcpg creates for zero-copy multicasts and expects the service to delete.
         """
         with contextlib.suppress(FileNotFoundError):
             remove_files(self.directory(number))

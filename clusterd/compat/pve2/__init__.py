@@ -1,1 +1,1 @@
-"""Implements the service of pmxcfs, which Proxmox VE's programs use beside the mounted tree."""
+"""Implements pmxcfs's IPC service, which Proxmox VE's programs use in addition to the mounted tree."""

@@ -80,7 +80,7 @@ class Pve2:
 
 
 class _Failed(Exception):  # noqa: N818  never leaves this module
-    """A request is answered with this errno."""
+    """Raised to answer a request with an errno."""
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
@@ -130,7 +130,7 @@ class Pve2Session:
         return data
 
     def _set_status(self, body: bytes) -> bytes:
-        """Set a status value of this node: name[256], value. An empty value deletes it."""
+        """Set a status value of this node. Fields: name[256], value. An empty value deletes the entry."""
         self._require_root()
         _require(len(body) >= _NAME)
         key, value = _text(body[: _NAME - 1]), body[_NAME:]
@@ -144,7 +144,7 @@ class Pve2Session:
         return b""
 
     def _get_status(self, body: bytes) -> bytes:
-        """Return a status value: name[256], node[256]. No node: this one."""
+        """Return a status value. Fields: name[256], node[256]. An empty node name means this node."""
         _require(len(body) >= 2 * _NAME)
         key, node = _text(body[: _NAME - 1]), _text(body[_NAME : 2 * _NAME - 1])
         if key.startswith(RESERVED):  # unknown to Proxmox VE, and not meant for its web server
@@ -152,7 +152,7 @@ class Pve2Session:
         return self._service.values.value(key, node or None)["data"]
 
     def _get_config(self, body: bytes) -> bytes:
-        """Return a file: path."""
+        """Return the content of the file whose path is in the request."""
         _require(body)
         try:
             path = normalize(_text(body))
@@ -185,21 +185,21 @@ class Pve2Session:
         return b""
 
     def _get_log(self, body: bytes) -> bytes:
-        """Return the newest entries of the cluster log: u32 maximum count (0: 50), 3 unused u32, user.
+        """Return the newest entries of the cluster log.
 
-        No user: entries of all users.
+        Fields: u32 maximum count (0 means 50), three unused u32, user name. An empty name selects all users.
         """
         _require(len(body) > 16)
         limit = min(struct.unpack_from("=I", body)[0] or DEFAULT_COUNT, MAX_ENTRIES)
         return self._specials.cluster_log(limit, _text(body[16:]), _MAX_DATA).encode()
 
     def _get_property(self, body: bytes) -> bytes:
-        """Return a property of one guest or all guests: u32 guest (0: all), name."""
+        """Return a property of one guest or all guests. Fields: u32 guest (0 for all), property name."""
         _require(len(body) > 4)
         return self._find(body, [_text(body[4:])])
 
     def _get_properties(self, body: bytes) -> bytes:
-        """Return several properties of one guest or all guests: u32 guest (0: all), u8 count, names."""
+        """Return several properties of one guest or all guests. Fields: u32 guest (0 for all), u8 count, names."""
         *names, rest = body[5:].split(b"\0")
         _require(names and not rest and len(names) == body[4])
         _require(all(b"a" <= name[:1] <= b"z" for name in names))

@@ -1,6 +1,6 @@
 """Declares the operations of the local socket, each as a pydantic model of its request with strict validation.
 
-The class holds all that there is to know: name, permission, result, timeout, HTTP route and the words for the record.
+A request class declares the operation's name, permission, result, timeout, HTTP route and audit log text.
 clusterd/server/handlers/operations.py names its handler. docs/internals/wire-protocol.md lists the operations.
 """
 

@@ -56,7 +56,7 @@ class Request(BaseModel):
         return ""
 
     def action(self) -> str:
-        """Return the words for the record, starting with an infinitive; "" for the operation's name. No secrets."""
+        """Return the audit log text, starting with an infinitive, or "" to use the operation's name. Omit secrets."""
         return ""
 
     def time_limit(self) -> float | None:
@@ -78,8 +78,8 @@ class Operation:
     request:       the model that checks the arguments.
     shape:         the type of the answer, or of a stream's events.
     http:          the method and path below /api/v1, such as `GET /status`; "" if HTTP clients cannot call it.
-    unrecorded:    why the record has no entry for it, although it needs more than the right to read.
-    ends_sessions: it can end all sessions of web users (clusterd/server/connections/session.py).
+    unrecorded:    why the audit log omits the operation, although it needs more than read permission.
+    ends_sessions: True if the operation can end all sessions of web users (clusterd/server/connections/session.py).
     """
 
     name: str

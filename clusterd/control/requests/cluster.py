@@ -21,7 +21,7 @@ class ClusterChange(Change):
 
 
 class ConfigChange(ClusterChange):
-    """A change of the configuration. The record lists the keys that it has changed."""
+    """A configuration change. The audit log lists the keys that were changed."""
 
 
 @operation("expected", "owner", status.Quorum, http="PUT /expected")

@@ -79,7 +79,7 @@ class Put(FileChange):
 
 @operation("fs_cas", "write", files.Written)
 class CompareAndSet(Put):
-    """Write a whole file if it still has this revision, or 0 if it must not exist."""
+    """Write a whole file only if it still has this revision. Revision 0 means that the file must not exist."""
 
     revision: int = Field(ge=0)
 
@@ -190,7 +190,7 @@ class Transaction(Change):
 class FollowTree(Request):
     """Stream the whole tree, then all later changes.
 
-    known: the client's last mark, from an earlier connection.
+    known: the last `Mark` (the tree's revision and state) that the client received on an earlier connection.
     """
 
     known: dict[str, Any] | None = None

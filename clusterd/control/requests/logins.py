@@ -35,10 +35,10 @@ class LogIn(Request):
 class ChangeTotp(Change):
     """Enable or remove a user's own second factor.
 
-    ticket: of the user's session.
+    ticket: the user's session ticket.
     secret: the user's password.
-    code:   of the new factor or, for a removal, of the present one.
-    key:    of the new factor, in base32; "" to remove the present one.
+    code:   a TOTP code from the factor that is being enabled or removed.
+    key:    the new factor's key, in base32; "" to remove the current factor.
     """
 
     address: str = Field(max_length=64)

@@ -83,7 +83,7 @@ class SetDebug(Change):
 
 
 class Cut(Request):
-    """A cut direction on one link. Node 0 is the arbiter."""
+    """One blocked direction between two nodes on one link of a lab. Node 0 is the arbiter."""
 
     from_: int = Field(alias="from", ge=0, le=MAX_NODE_ID)
     to: int = Field(ge=0, le=MAX_NODE_ID)

@@ -56,7 +56,8 @@ class ListValues(Request):
 class WriteLog(Change):
     """Add a note to the cluster log.
 
-    user, pid: the author and the process; None for the client. Only root and the daemon's user can choose them.
+    user, pid: the author and the process; a `pid` of None means the client. Only root and the daemon's user can
+               choose these values.
     """
 
     timeout: Seconds = 10.0
@@ -114,5 +115,5 @@ class ReadSpecial(Request):
     name: str
 
     def read(self) -> tuple[str, ...]:
-        """Return the special file, unless it is `.members`, whose content every user can see with `status`."""
+        """Return the file name for the permission check. `.members` is exempt, because `status` shows it to anyone."""
         return () if self.name == ".members" else (self.name,)

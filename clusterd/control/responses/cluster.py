@@ -99,7 +99,8 @@ class WebIdentity(TypedDict):
     """The web service's certificate and key, as PEM texts.
 
     authority: the certificate of the cluster's certificate authority; None if the cluster has none.
-    own_certificate, own_key: the node's own certificate, unchecked. Absent if there is none; a missing key is "".
+    own_certificate, own_key: the node's custom certificate and key, not validated. Both are absent if the node has no
+               custom certificate. A missing key is "".
     """
 
     certificate: str

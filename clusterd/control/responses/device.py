@@ -8,10 +8,10 @@ from typing_extensions import TypedDict  # pydantic requires this TypedDict befo
 
 
 class ArbiterRecord(TypedDict):
-    """Identifies the record on the arbiter's disk.
+    """Identifies the record that the arbiter keeps on its disk about this cluster.
 
     origin:    the ring in which the cluster's history began.
-    era, ring: half of the data gets the vote only if it has the writes since then.
+    era, ring: a point in that history. In an even split, a partition gets the vote only if it has all later writes.
     """
 
     origin: str
@@ -20,18 +20,17 @@ class ArbiterRecord(TypedDict):
 
 
 class WitnessInfo(TypedDict):
-    """The arbiter's record.
+    """The arbiter's record of which nodes have the newest writes.
 
-    holders: the nodes with the newest writes, if only half of the data could write last; otherwise empty.
+    holders: the nodes with the newest writes, if only half of the nodes accepted the last writes; otherwise empty.
     reason:  why the arbiter does not vote for this ring, as a key: no_holder, no_record, too_few, waiting, not_chosen,
              disk_failed, restarted, not_configured or unknown; None if it votes.
     wait_s:  seconds until the arbiter decides again by itself; 0.0 if it waits for an event.
-    can_write:  whether the arbiter's disk works. Half of the nodes get its vote only after a write.
-    has_record: whether it has a record of this cluster's history on its disk. Without one, they never get it.
-                Both are None if they are unknown: arbiters of version 0.3.0 do not report them.
-    record:     which record that is; None if there is none, or if that is unknown.
-
-    Older daemons omit the last three.
+    can_write:  whether the arbiter's disk works. It must write to disk before it votes for half of the nodes.
+    has_record: whether the arbiter has a record of this cluster's history on disk. Without one, it never votes for
+                half of the nodes. This field and `can_write` are None if unknown, as with arbiters of version 0.3.0.
+    record:     identifies that record; None if there is none, or if it is unknown.
+    Older daemons omit the last three fields.
     """
 
     holders: list[int]
@@ -76,10 +75,10 @@ class QuorumDevice(TypedDict):
 
 
 class ArbiterPath(TypedDict):
-    """A member's connection to an arbiter.
+    """The result of a member's attempt to connect to an arbiter.
 
-    round_trip_s: None if there is none.
-    reason:       why there is none, otherwise "".
+    round_trip_s: the round-trip time; None if the attempt failed.
+    reason:       why the attempt failed, otherwise "".
     """
 
     id: int
@@ -93,6 +92,6 @@ class ArbiterPaths(TypedDict):
 
 
 class DeviceStatus(TypedDict):
-    """qdevice: None if no quorum device is configured."""
+    """The state of the quorum device. qdevice: None if no quorum device is configured."""
 
     qdevice: QuorumDevice | None

@@ -32,10 +32,10 @@ class ProbeRow(TypedDict):
     mtu_there:      the size of the largest IP packet that reached the peer.
     mtu_back:       the size of the largest IP packet that arrived from the peer.
     mtu_wanted:     the largest size tried: the local interface's MTU, or the configured limit if that is lower.
-    trains_there:   whether datagrams reached the peer that were passed to the kernel in one call, as data is. Packet
-                    filters see them as one long packet. None if unknown. Older versions omit this key.
-    trains_back:    the same for datagrams from the peer. None also if an older version runs there.
-    too_old:        present and True if the path is unmeasured because of the version that runs there.
+    trains_there:   whether a batch of datagrams sent in one system call, like cluster data, reached the peer. Packet
+                    filters see such a batch as one long packet. None if unknown. Older versions omit this key.
+    trains_back:    the same for datagrams from the peer. Also None if the peer runs an older version.
+    too_old:        present and True if the path was not measured because the peer's version is too old.
     """
 
     name: str

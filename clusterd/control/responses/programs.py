@@ -8,11 +8,11 @@ from typing_extensions import TypedDict
 
 
 class ConnectedProgram(TypedDict):
-    """A connection. A program can have several.
+    """One connection from a program written for corosync or pmxcfs. A program can have several connections.
 
-    service: the name that its library connects to, such as cpg.
+    service: the name of the service that the program's library connects to, such as cpg.
     name:    the name of the process.
-    group:   the process group that it has joined through this connection; "" if none.
+    group:   the process group that the program has joined through this connection; "" if none.
     since:   Unix time.
     """
 
@@ -28,9 +28,9 @@ class ConnectedProgram(TypedDict):
 class RefusedProgram(TypedDict):
     """A program that was refused or disconnected.
 
-    reason:  the next three in one sentence. Older daemons omit them.
+    reason:  `outcome`, `cause` and `fix` in one sentence. Older daemons omit those three fields.
     outcome: refused or disconnected.
-    cause:   why.
+    cause:   why the program was refused or disconnected.
     fix:     the command that admits the program; None if there is none.
     time:    Unix time.
     """
@@ -48,7 +48,11 @@ class RefusedProgram(TypedDict):
 
 
 class Programs(TypedDict):
-    """connected: in the order in which they connected. refused: the latest ones, oldest first."""
+    """The programs written for corosync or pmxcfs that use this daemon or were refused.
+
+    connected: in the order in which they connected.
+    refused:   the latest refusals, oldest first.
+    """
 
     connected: list[ConnectedProgram]
     refused: list[RefusedProgram]

@@ -90,12 +90,12 @@ class RemovedInfo(TypedDict):
 
 
 class Trial(TypedDict):
-    """An unconfirmed change.
+    """A configuration change that not all nodes have confirmed yet.
 
     until:   Unix time by which all nodes must confirm the change. Otherwise, it is rolled back.
     missing: one sentence for each missing confirmation.
-    changed: the settings that it changes; empty if this node has restarted since. Older daemons omit it.
-    stays:   present if the change works on all nodes and only a disk delays its end. It is then never rolled back.
+    changed: the settings that the change affects; empty if this node has restarted since. Older daemons omit it.
+    stays:   present if the change works on all nodes and waits only for a disk write. It is then never rolled back.
     """
 
     until: float
@@ -287,10 +287,10 @@ class Problem(TypedDict):
 
 
 class MayFail(TypedDict):
-    """The machines that may lose power, each alone, while writes go on.
+    """The machines of which any single one can lose power without stopping writes.
 
-    nodes:   the ids of such nodes, of those that are online.
-    arbiter: None if there is no arbiter.
+    nodes:   the ids of the online nodes for which this is true.
+    arbiter: whether this is true for the arbiter; None if there is no arbiter.
     """
 
     nodes: list[int]
@@ -298,11 +298,11 @@ class MayFail(TypedDict):
 
 
 class ToleranceInfo(TypedDict):
-    """The limit of the failures after which writes go on.
+    """The number of failures that the cluster can survive without stopping writes.
 
     count:    how many nodes may fail at once, in any combination. An arbiter that votes counts as one of them.
-    obstacle: why no more may fail: votes, or another key of clusterd/node/tolerance.py.
-    concerns: the ids of the nodes that cause the obstacle, if particular ones do.
+    obstacle: what limits `count`: `votes`, or another key from clusterd/node/tolerance.py.
+    concerns: the ids of the nodes that cause this limit, if particular nodes do.
     """
 
     count: int

@@ -98,7 +98,7 @@ def describe_stack(stack: Stack) -> tuple[object, str]:
 
 
 def describe_callback(callback: Callable[..., Any]) -> tuple[object, str]:
-    """Return the key and text for a callback. A step of a task has the name of the task's coroutine."""
+    """Return the statistics key and a description for a callback. A task's step is named after its coroutine."""
     owner = getattr(callback, "__self__", None)
     named = owner.get_coro() if isinstance(owner, asyncio.Task) else callback
     name = getattr(named, "__qualname__", type(named).__qualname__)

@@ -1,7 +1,7 @@
 """Finds and counts the callbacks that block the event loop for more than 2 ms.
 
-The loop runs every callback through LoopWatch.run (clusterd/host/loop_watch/loop.py). The watch names the callback or
-the task; the benchmark also finds the line (bench/stack_sampler.py).
+The loop runs every callback through LoopWatch.run (clusterd/host/loop_watch/loop.py). LoopWatch identifies only the
+callback or task. The benchmark's sampler also finds the line of code (bench/stack_sampler.py).
 
 A slow callback is not necessarily at fault, because the machine may have been running other programs. Time in which
 this process did not run (clusterd/host/loop_watch/thread.py) is counted separately and not attributed to any function.

@@ -134,7 +134,7 @@ class Admission:
         self._revoked_until = 0  # tokens up to this revision were known to a node that has been removed
 
     def on_config_applied(self) -> None:
-        """Revoke all tokens if a node has been removed. Their files are deleted only a moment later."""
+        """Revoke all join tokens at once if a node has been removed. The token files are deleted slightly later."""
         before, self._voters = self._voters, self._find_voters()
         if before - self._cluster.config.transport.nodes.keys():
             self._revoked_until = self._cluster.revision
@@ -148,7 +148,7 @@ class Admission:
         """Return the cluster's properties and all problems that prevent the host from joining. Changes nothing.
 
         address: the address from which the host connected.
-        code:    from the second factor of `admin`, if the secret is the password.
+        code:    the TOTP code of `admin`, if the secret is the cluster's password.
         Raises NotAdmitted, NoQuorum.
         """
         await self._authenticate(address, secret, code, host.name)
@@ -249,7 +249,7 @@ class Admission:
         }
 
     def _check_vote(self, entry: NodeEntry) -> None:
-        """Raise Refused if the cluster would refuse the next change, which leads to the host's vote."""
+        """Raise Refused if the cluster would reject the next configuration change needed to give the host its vote."""
         text = self._cluster.config.text
         if not device_section.device_votes(ConfigDraft(text)):
             voting = amend.next_version(text, lambda draft: amend.add_node(draft, entry._replace(votes=1)))
@@ -344,9 +344,9 @@ class Admission:
     async def _authenticate(self, address: str, secret: str, code: str, name: str) -> str | None:
         """Check a token or the password. Return the path of the token's file, or None for the password.
 
-        name: the joining host. It may reuse its token until it becomes a node.
-        A valid token is accepted even from an address that has to wait. Tokens cannot be guessed, and a host with wrong
-        secrets must not lock out others that share its address. Raises NotAdmitted.
+        name: the joining host, which may reuse its token until it becomes a node.
+        A valid token is accepted even from a rate-limited address. Tokens cannot be guessed, and a host with wrong
+        secrets must not lock out other hosts that share its address. Raises NotAdmitted.
         """
         state = self._cluster.state
         if tokens.is_token(secret):
@@ -380,7 +380,7 @@ class Admission:
         return entry
 
     def _token_of(self, name: str) -> str:
-        """Return the path of the token with which a host is joining, or "". It is in the tokens' folder."""
+        """Return the path of the token that a joining host uses, or "" if it has none in the join token directory."""
         token = (self._record(name) or {}).get("token")
         path = str(token.get("path")) if isinstance(token, dict) else ""
         return path if path.rpartition("/")[0] == JOIN_TOKENS else ""
@@ -448,7 +448,10 @@ class Admission:
         await self._cluster.change(conditions, parts)
 
     async def _remove_record(self, name: str, used: bool = False) -> None:
-        """Remove the record of a join. used: True if its token has been used up; otherwise, a valid one is restored."""
+        """Remove the record of a join, and restore its token if that is still valid.
+
+        used: True if the join has consumed the token, which is then not restored.
+        """
         if self._record(name) is None:
             return
         conditions, parts = dict[str, int](), [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
@@ -468,7 +471,7 @@ class Admission:
 
 
 def _reported(user: str) -> str:
-    """Return the end of an entry that names a user whom only the other host knows."""
+    """Return a log entry suffix with the user name that another host has reported, or "" if there is no name."""
     return f"; the host reports the user {user}" if user else ""
 
 

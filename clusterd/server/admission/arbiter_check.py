@@ -1,4 +1,4 @@
-"""Has every member connect to an arbiter, before the cluster depends on it."""
+"""Tests that every member can connect to an arbiter, before the cluster starts to depend on that arbiter."""
 
 from __future__ import annotations
 
@@ -74,5 +74,5 @@ async def _connect(question: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _describe(error: OSError) -> str:
-    """Return the system's text for an error, which asyncio replaces for connections."""
+    """Return the operating system's message for an error. asyncio replaces this message in connection errors."""
     return os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)

@@ -1,7 +1,7 @@
-"""Gives the quorum device the votes that suit the nodes, after an interrupted change of nodes.
+"""Adjusts the quorum device's votes to the current nodes after an interrupted node addition or removal.
 
-The commands that add and remove nodes take the device's votes away first and give them back at the end. If such a
-command is interrupted, or runs on a node that leaves, the lowest-numbered member takes the last step.
+The commands that add and remove nodes first set the device's votes to zero, and restore them at the end. If such a
+command is interrupted, or runs on the node that leaves, the lowest-numbered member restores the votes.
 """
 
 from __future__ import annotations

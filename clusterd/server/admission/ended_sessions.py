@@ -1,10 +1,10 @@
-"""Remembers which sessions of the web interface have ended by a logout, until they would have expired.
+"""Tracks the web sessions that users have logged out of, until those sessions would have expired anyway.
 
-Each node publishes its list as a status value, and adds the lists of the others to its own. This needs no quorum. A
-node also keeps the list on its disk, so that a restart does not revive a session.
+Each node publishes its list as a status value, and merges the other nodes' lists into its own. This needs no quorum. A
+node also stores the list on disk, so that a restart does not revive a session.
 
-The list is limited, whatever users do. Of each user, only the latest sessions are listed. If there are more, all
-sessions of this user that began before them have ended, too.
+The list has a bounded size. It names only the latest ended sessions of each user. If a user has more, all sessions of
+that user that began before the listed ones also count as ended.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ Ended = dict[str, dict[str, float]]
 
 
 class EndedSessions:
-    """The ended sessions that this node knows.
+    """This node's list of ended sessions.
 
     values: this node's access to the status values.
     wall:   returns Unix time.
-    save:   writes the list to the disk.
-    saved:  the list that was on the disk at the start; None if there was none.
+    save:   writes the list to disk.
+    saved:  the list that was on disk at startup; None if there was none.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class EndedSessions:
         return ended is not None and (session in ended or start_of(session) <= _limit_of(ended))
 
     def on_value_changed(self, event: ValueChanged) -> None:
-        """Add the list of another node."""
+        """Merge another node's list of ended sessions into this node's list."""
         if event.key != KEY or event.node == self._values.me:
             return
         if self._add(self._values.get_value(event.node, KEY) or b"{}"):
@@ -76,7 +76,7 @@ class EndedSessions:
         self.publish()
 
     def _add(self, data: bytes) -> bool:
-        """Add a list. Return True if it contained anything new."""
+        """Merge an encoded list of ended sessions into this node's list. Return True if it added anything new."""
         try:
             other = _decode(data)
         except INVALID:
@@ -97,7 +97,7 @@ def _encode(ended: Ended) -> bytes:
 
 
 def _decode(data: bytes) -> Ended:
-    """Return the list in a status value. Raises one of INVALID."""
+    """Parse the list of ended sessions in a status value. Raises one of the errors in INVALID."""
     users: Any = json.loads(data)
     found: Ended = {}
     for user in list(users):
@@ -108,12 +108,12 @@ def _decode(data: bytes) -> Ended:
 
 
 def _limit_of(sessions: Mapping[str, float]) -> int:
-    """Return the time until which all sessions of a user have ended, or -1."""
+    """Return a user's cutoff time, or -1 if there is none. All sessions that began by that time have ended."""
     return max((start_of(session) for session in sessions if "-" not in session), default=-1)
 
 
 def _shorten(ended: Ended, expired: float) -> Ended:
-    """Return the list within its limits and without sessions that ended before `expired`."""
+    """Trim the list to its size limits, and drop the sessions that ended before `expired`."""
     for most in (MAX_LISTED, 0):
         short = {user: _shorten_one(sessions, most, expired) for user, sessions in ended.items()}
         short = {user: sessions for user, sessions in short.items() if sessions}
@@ -126,7 +126,7 @@ def _shorten(ended: Ended, expired: float) -> Ended:
 
 
 def _shorten_one(sessions: Mapping[str, float], most: int, expired: float) -> dict[str, float]:
-    """Return a user's ended sessions. If there are more than `most`, a limit replaces the oldest ones."""
+    """Trim a user's ended sessions. If there are more than `most`, replace the oldest ones with a cutoff time."""
     latest = expired + 2 * _KEPT  # later ones come from a node with a wrong clock, and would stay for years
     kept = {session: ended for session, ended in sessions.items() if expired < ended and start_of(session) <= latest}
     limit = _limit_of(kept)

@@ -1,11 +1,11 @@
-"""Counts wrong passwords and codes in the whole cluster, and computes who has to wait.
+"""Counts wrong passwords and TOTP codes across the cluster, and computes the resulting login delays.
 
-Each address waits for its own wrong passwords (`Failures` in rate_limit.py). Only if FREE_ADDRESSES addresses have sent
-wrong ones within a day does everybody wait: each further address doubles that time. A user at a known address is exempt
-from both, and has a separate count there. Wrong codes are counted for each user.
+Each address is delayed for its own wrong passwords (`Failures` in rate_limit.py). A cluster-wide delay starts only when
+FREE_ADDRESSES addresses have sent wrong passwords within a day. Each further address doubles that delay. It does not
+apply to a user who has logged in from the same address before.
 
-The counts of a node are a status value, which the daemon publishes once a minute, however many attempts fail. Until
-then, each node may grant the same allowance. Invariant: each table has at most MAX_COUNTS rows.
+The daemon publishes a node's counts as a status value once a minute, however many attempts fail. Until then, each node
+may allow the same number of attempts. Invariant: each table has at most MAX_COUNTS rows.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Guesses:
         self._own = {**self._own, table: {**rows, key: Failures(before.failures + 1, now)}}
 
     def total(self, table: Table, name: str) -> Failures:
-        """Return the wrong guesses on all connected nodes that still count."""
+        """Return the unexpired wrong guesses for this name, summed over all connected nodes."""
         now, key = self._wall(), short_digest(name)
         found = [rows.get(key, Failures()).left_at(now) for rows in self._all(table)]
         return Failures(sum(one.failures for one in found), max(one.time for one in found))
@@ -86,7 +86,7 @@ def _is_live(one: Failures, now: float) -> bool:
 
 @lru_cache(MAX_RING_MEMBERS)
 def _decode(data: bytes) -> Counts:
-    """Return the counts in a status value. Those of older versions are ignored, because one address can raise them."""
+    """Parse the counts in a status value. Ignore the format of older versions, whose counts one address can inflate."""
     try:
         tables: Any = json.loads(data)
         return {

@@ -1,7 +1,7 @@
 """Checks the cluster's password for a joining host, together with the second factor of `admin`.
 
-A join makes several requests, but a code works only once. So the member that has accepted a code keeps accepting it for
-this one join: from the same address, for the same host name, until the host is admitted or JOIN_TIME has passed.
+A join takes several requests, but a TOTP code works only once. The member that has accepted a code therefore keeps
+accepting it from the same address for the same host name. This ends when the host is admitted, or after JOIN_TIME.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class JoinPassword:
         self._begun: dict[str, tuple[bytes, float]] = {}  # host name -> digest of all that it has sent, and its end
 
     async def verify(self, address: str, name: str, file: bytes, secret: str, code: str) -> bool:
-        """Return True if the host with this name may join. Raises CodeRequired and see `PasswordCheck.verify`.
+        """Return True if this host may join. Raises CodeRequired and the errors of `PasswordCheck.verify`.
 
         file: the content of the password file.
         """

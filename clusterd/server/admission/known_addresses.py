@@ -1,6 +1,6 @@
-"""Remembers the addresses from which each user has logged in, so that strangers cannot make them wait there.
+"""Tracks the addresses from which each user has logged in. Other people's failed logins do not delay the user there.
 
-Each node keeps its list on its disk and publishes it as a status value. The list contains only digests of addresses.
+Each node stores its list on disk and publishes it as a status value. The list contains only digests of addresses.
 """
 
 from __future__ import annotations

@@ -102,15 +102,15 @@ class Login:
         return WebUser(ticket.user, role)
 
     def _was_rewritten(self, ticket: Ticket, now: float) -> bool:
-        """Return True if the user's file is newer than the ticket: the user was removed, and the file put back."""
+        """Return True if the user's file is newer than the ticket, as when a removed user's file is restored."""
         entry = self._cluster.state.get(web_users.user_path(ticket.user))
         written = 0.0 if entry is None else entry.mtime / 1e9
         return written <= now and ticket.was_issued_before(written)  # a wrong clock must not lock the user out
 
     def extend(self, credential: str) -> str:
-        """Return a ticket that stays valid for FINISH_WITHIN if the keys change; "" for anything but a valid ticket.
+        """Return a ticket that survives key changes for FINISH_WITHIN, or "" if `credential` is not a valid ticket.
 
-        It must not leave the daemon, because it could be renewed.
+        The returned ticket must not leave the daemon, because a client could renew it.
         """
         ticket = Ticket.parse(credential)
         if ticket is None or self._user_of(ticket) is None:
@@ -169,7 +169,7 @@ class Login:
         return self._issue(parsed.user, file, parsed.session_name)
 
     def log_out(self, ticket: str) -> LoggedOut:
-        """End the session of a ticket on all connected nodes, with all its other tickets."""
+        """End a ticket's session on all connected nodes. This invalidates all tickets of that session."""
         parsed = Ticket.parse(ticket)
         if parsed is None or self._user_of(parsed) is None:
             return {"ended": False}
@@ -182,10 +182,10 @@ class Login:
         self._passwords.used.on_value_changed(event)
 
     def _issue(self, user: str, file: bytes, session: str = "") -> LoggedIn:
-        """Return a new ticket.
+        """Return a new session ticket.
 
-        file:    the user's file that was checked, which may have changed since.
-        session: the name of the session that continues; "" for a new one.
+        file:    the content of the user's file at the time of the check. The file may have changed since.
+        session: the name of the session to continue; "" for a new session.
         """
         now = self._wall()
         role = web_users.user_role(user, file) or "viewer"
@@ -195,7 +195,7 @@ class Login:
         return {"ticket": ticket, "user": user, "role": role, "expires": expires, "totp": has_totp}
 
     def _link_digest(self, secret: str) -> str:
-        """Return the name under which a link is stored. It changes with the keys, so links end with the sessions."""
+        """Return the digest under which a login link is stored. A key change invalidates links, as it does sessions."""
         return web_users.secret_digest(f"{self._keys.local().hex()} {secret}")
 
     def create_link(self) -> WebLink:

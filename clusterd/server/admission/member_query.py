@@ -44,9 +44,10 @@ class StatusValues:
 class MemberQuery(Generic[Answer]):
     """A question that each member can ask all others.
 
-    key:     name of the status value with the question. The one with the answer is `answer_key`.
-    respond: answers a question on this node. Raises one of INVALID if the question is invalid.
-    read:    converts an answer. Raises one of INVALID if it is invalid.
+    key:        name of the status value that carries the question.
+    answer_key: name of the status value that carries the answer.
+    respond:    answers a question on this node. Raises one of the errors in INVALID if the question is invalid.
+    read:       parses an answer. Raises one of the errors in INVALID if the answer is invalid.
     """
 
     def __init__(

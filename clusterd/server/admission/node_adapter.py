@@ -30,7 +30,7 @@ MEASURED = 0.5
 def status_values(
     loop: asyncio.AbstractEventLoop, node: Node, set_value: Callable[[str, bytes], None], log: Log
 ) -> StatusValues:
-    """Return a node's access to the status values. set_value: sets a status value for this node."""
+    """Create the object through which a node reads and sets status values. set_value: sets one for this node."""
 
     def names() -> dict[NodeId, str]:
         members = node.configuration.members if node.configuration is not None else ()

@@ -1,4 +1,4 @@
-"""Lets users of the web interface enable and remove their own second factor. Viewers may, so the daemon writes it."""
+"""Lets web users enable and remove their own second factor. The daemon writes the user's file, as viewers cannot."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from transport.errors import Refused
 
 
 class Cluster(Protocol):
-    """The parts of a node that this change uses. Implemented by clusterd/server/admission/node_adapter.py."""
+    """The parts of a node that `change_factor` uses. Implemented by clusterd/server/admission/node_adapter.py."""
 
     @property
     def state(self) -> TreeState: ...
@@ -21,9 +21,9 @@ class Cluster(Protocol):
 
 
 async def change_factor(cluster: Cluster, passwords: PasswordCheck, user: str, asked: ChangeTotp, now: float) -> bytes:
-    """Enable or remove the factor of a user who is logged in, and return the user's new file.
+    """Enable or remove the second factor of a logged-in user, and return the new content of the user's file.
 
-    A session alone is not enough: both changes need the password, and a code of the new or the present factor.
+    A session is not enough: both changes need the password, and a code from the factor being enabled or removed.
     now: Unix time.
     Raises NotAdmitted, Refused, and the errors of a write.
     """

@@ -1,6 +1,6 @@
 """Checks a user's password together with their second factor, and limits guesses.
 
-`PasswordCheck.verify` is the only check of a password that arrives from the network. guesses.py explains who waits.
+All passwords that arrive from the network are checked by `PasswordCheck.verify`. guesses.py explains the delays.
 """
 
 from __future__ import annotations
@@ -74,12 +74,11 @@ class PasswordCheck:
     async def verify(self, address: str, user: str, file: bytes, secret: str, code: str, instead: str) -> bool:
         """Return True if the password is right and, if the user has a second factor, the code is right and unused.
 
-        All failures look and count alike, so nobody learns that a password is right without its code. A repeated
-        failure counts only once, so a host that keeps sending an old password does not wait ever longer.
-
+        All failures look and count alike, so an attacker without the code cannot confirm a password. A repeated
+        failure counts only once, so the delay does not grow for a host that keeps sending an old password.
         file:    the content of the user's password file.
-        instead: how to proceed without a password, for the error.
-        Raises NotAdmitted while this address has to wait, and Refused if a member does not confirm the code.
+        instead: a hint for the error message on how to proceed without a password.
+        Raises NotAdmitted while this address is rate-limited, and Refused if a member does not confirm the code.
         """
         factor = totp.read_factor(file)
         digest = hmac.digest(self._digest_key, file + json.dumps([secret, code]).encode(), "sha256")
@@ -103,7 +102,7 @@ class PasswordCheck:
 
     @contextlib.asynccontextmanager
     async def _turn_of(self, address: str) -> AsyncIterator[None]:
-        """Wait for the earlier passwords of this address, so that it takes only one place in the common queue."""
+        """Serialize the password checks of one address, so that it takes only one place in the shared queue."""
         counted = counted_address(address)
         if self._waiting[counted] >= MAX_WAITING:
             raise NotAdmitted(f"too many passwords from {address} at once: try again")
@@ -117,7 +116,7 @@ class PasswordCheck:
                 del self._waiting[counted], self._turns[counted]
 
     async def _use_code(self, address: str, user: str, factor: totp.Factor, code: str) -> bool:
-        """Return True if the code of a user with the right password is valid, and use it up."""
+        """Return True if a user's TOTP code is valid, and mark it as used. The password must already be verified."""
         if not code or self.guesses.total("codes", user).wait(self._wall()) > 0:
             return False
         step = factor.find_step(code, self._wall())
@@ -130,7 +129,7 @@ class PasswordCheck:
         return False
 
     def _row_of(self, address: str, user: str) -> tuple[Table, str]:
-        """Return where the wrong passwords of this user from this address are counted."""
+        """Return the table and the row that count this user's wrong passwords from this address."""
         counted = counted_address(address)
         return ("known", f"{user} from {counted}") if self.known.is_known(user, address) else ("addresses", counted)
 

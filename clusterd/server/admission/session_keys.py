@@ -1,11 +1,11 @@
-"""Chooses the key that signs session tickets, so that no removed node can sign one.
+"""Chooses the key that signs session tickets, so that a removed node cannot sign a ticket.
 
-Only one key is valid at a time. It is never an earlier cluster key, because a ticket signed with that could be renewed
-under the present one. So all sessions end when a node is removed or the cluster key is replaced.
+Only one key is valid at a time. Earlier cluster keys are never accepted, because their tickets could be renewed under
+the current key. All sessions therefore end when a node is removed or the cluster key is replaced.
 
-A member that was off during a removal may pass the new cluster key to the removed node. The key therefore also depends
-on SESSION_SALT, a file that is replaced with the certificate authority. That member gets the file only after it has
-excluded the removed node. Without the file, tickets are those of version 0.3.
+A member that was offline during a removal may pass the new cluster key to the removed node. The signing key therefore
+also depends on SESSION_SALT, a file that is replaced together with the certificate authority. That member gets the file
+only after it has excluded the removed node. If the file does not exist, tickets are signed as in version 0.3.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class Cluster(Protocol):
 
 
 class SessionKeys:
-    """Derives the keys for tickets.
+    """Derives the keys that sign session tickets.
 
-    finishing: signs the tickets with which commands finish after they have ended all sessions (`Login.extend`).
+    finishing: the key for tickets that let a command finish after it has ended all sessions (`Login.extend`).
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -48,11 +48,14 @@ class SessionKeys:
         self.finishing = os.urandom(32)
 
     def local(self) -> bytes:
-        """Return a key that only this process has. It changes with a removal and with the cluster key."""
+        """Return a key that only this process has. It changes when a node is removed or the cluster key is replaced."""
         return hmac.digest(self._own, bytes([self._cluster.is_key_exposed]) + self._cluster.cluster_key, "sha256")
 
     def current(self) -> bytes:
-        """Return the key of all nodes, or `local` while that is exposed or unknown. Logins work without quorum."""
+        """Return the signing key that all nodes share.
+
+        While that key is exposed or unknown, return the `local` key instead, so that logins work without quorum.
+        """
         if self._cluster.is_key_exposed:
             return self.local()
         try:

@@ -1,11 +1,11 @@
-"""Lets each code of a second factor work only once, on all connected nodes, with and without quorum.
+"""Ensures that each TOTP code works only once across all connected nodes, with or without quorum.
 
-Each node has a list with every user's latest claim: the time step of a code, and a random name for its use. It
-publishes the list as a status value, keeps it on its disk, and adds the lists of the others. Only a claim for a later
-step replaces another. A node accepts a code once all members show its own claim. Of two claims for one step, at most
-one can succeed, because each of the two nodes keeps the claim that it has seen first.
+To use a code, a node makes a claim: the code's time step and a random id. Each node lists every user's latest claim.
+It publishes the list as a status value, stores it on disk, and merges the other nodes' lists into it. A claim is
+replaced only by a claim for a later step. A node accepts a code once the lists of all members contain its claim. If two
+nodes claim the same step, at most one succeeds, because each keeps the claim that it saw first.
 
-Limit: nodes that are cut off from each other may each accept the same code.
+Limitation: nodes that are cut off from each other may each accept the same code.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ Claims = dict[str, tuple[int, str]]
 
 
 class UsedCodes:
-    """The used codes that this node knows.
+    """This node's list of used TOTP codes.
 
     values: this node's access to the status values.
-    save:   writes the list to the disk, and then calls its second argument.
-    saved:  the list that was on the disk at the start; None if there was none.
+    save:   writes the list to disk, and then calls its second argument.
+    saved:  the list that was on disk at startup; None if there was none.
     """
 
     def __init__(
@@ -53,13 +53,13 @@ class UsedCodes:
         self._news = asyncio.Event()
 
     def publish(self) -> None:
-        """Send the list to the other nodes. Even an empty one shows that this node answers claims."""
+        """Send the list to the other nodes. Even an empty list signals that this node confirms claims."""
         self._values.set_value(KEY, json.dumps(self._claims, separators=(",", ":")).encode())
 
     async def claim(self, user: str, step: int) -> bool:
-        """Use up a user's codes until this time step. Return False if this code or a later one was used before.
+        """Mark a user's codes up to this time step as used. Return False if this code or a later one was already used.
 
-        Raises Refused if a member does not answer. A disk that fails only delays the answer.
+        Raises Refused if a member does not answer. A failing disk only delays the result.
         """
         claim = (step, os.urandom(8).hex())
         self._add({user: claim})
@@ -80,7 +80,7 @@ class UsedCodes:
                 await asyncio.wait_for(self._news.wait(), min(_RECHECK, TIMEOUT))
 
     def on_value_changed(self, event: ValueChanged) -> None:
-        """Add the list of another node."""
+        """Merge another node's list of used codes into this node's list."""
         if event.key == KEY and event.node != self._values.me:
             with contextlib.suppress(QueueFull):  # without this node's answer, the other one refuses the code
                 self._add(self._claims_of(event.node))

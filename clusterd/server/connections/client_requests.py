@@ -32,7 +32,7 @@ class _Running(NamedTuple):
 class ClientRequests:
     """Tracks the unanswered requests of one connection, by id.
 
-    unstarted: those whose task has not run yet.
+    unstarted: the ids of the requests whose task has not run yet.
     """
 
     def __init__(self, server: ControlServer, owner: Owner) -> None:
@@ -58,7 +58,7 @@ class ClientRequests:
             running.cancel()
 
     def refuse_all(self, reason: dict[str, Any] | None = None) -> None:
-        """Answer all requests with an error. reason: None if this node is leaving."""
+        """Answer all requests with an error. reason: the error to send; None if this node is leaving the cluster."""
         for ident, running in self._requests.items():
             error = reason or self._unanswered(running.request)
             if reason is not None and isinstance(running.request, Change):

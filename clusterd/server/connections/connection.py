@@ -64,10 +64,10 @@ class Node(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """Serves one accepted socket, as its asyncio protocol. Operations use it as their `Client`.
+    """Serves one accepted socket, as its asyncio protocol. Operations use the connection as their `Client`.
 
     peer:   the connected process.
-    caller: the same, with the user for whom it acts, if any. All permissions depend on the caller.
+    caller: that process, plus the web user for whom it acts, if any. All permissions depend on the caller.
     """
 
     peer: Peer
@@ -222,9 +222,9 @@ class Connection(asyncio.Protocol):
             self._server.readers_budget.charge_turn()
 
     def on_request_ended(self, inside_node: bool) -> None:
-        """Continue with requests that have waited for this one.
+        """Resume handling the requests that were waiting for a request to end.
 
-        inside_node: True if the node may be reporting events, so that the next request must wait for its turn.
+        inside_node: True if the node may be in the middle of reporting events. The next request is then deferred.
         """
         if self._session is not None and not self._requests:
             self._session.after_change()
@@ -332,7 +332,7 @@ class Connection(asyncio.Protocol):
         self.close()
 
     def _act_for(self, credential: object) -> dict[str, Any] | None:
-        """Take on the permissions of the user with this ticket or token. Return an error if it is not valid."""
+        """Assume the permissions of the user who owns this ticket or token. Return an error if it is invalid."""
         if not self._server.authority.may_forward(self.peer):  # other users could guess without a limit or a record
             return errors.make("DENIED", *_NOT_FORWARDED, self._node.node_id)
         if self._server.users is not None and isinstance(credential, str):
@@ -342,7 +342,7 @@ class Connection(asyncio.Protocol):
         return self._check_user()
 
     def _watch_session(self) -> None:
-        """End silent streams and pending requests with their session."""
+        """End the connection's streams and pending requests if its session has ended, even if they are idle."""
         if (self._subscriptions or self._requests) and self._session is not None and self._session.has_ended():
             self._end_session(errors.make("DENIED", *_LOGGED_OUT, self._node.node_id))
 
@@ -385,7 +385,7 @@ class Connection(asyncio.Protocol):
         self.send(hello if error is None else {**hello, "error": error})
 
     def _record(self, ident: int, response: Mapping[str, Any]) -> None:
-        """Record the outcome of a request, if it belongs in the record. A bug there must not cost its answer."""
+        """Add a request's outcome to the audit log, if required. A bug in this step must not block the response."""
         if on_answer := self._recorded.pop(ident, None):
             try:
                 on_answer(response)

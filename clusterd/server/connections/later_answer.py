@@ -14,9 +14,9 @@ def _ignore(_result: object = None) -> None:
 class LaterAnswer:
     """The answer to a request whose work has been started.
 
-    within:  seconds after which the handler has called `deliver` at the latest.
-    deliver: called once with the small answer or a ClusterError. The connection sets it as soon as the handler returns.
-    forget:  called by `abandon`, so that the handler can free what it keeps for the answer.
+    within:  the maximum number of seconds until the handler calls `deliver`.
+    deliver: called once, with a small answer or a ClusterError. The connection sets it as soon as the handler returns.
+    forget:  called by `abandon`, so that the handler can free the state that it keeps for the answer.
     """
 
     __slots__ = ("deliver", "forget", "result", "within")

@@ -1,4 +1,4 @@
-"""Defines what the server reports for the record. Implemented in clusterd/server/handlers/record.py."""
+"""Defines the server's interface to the audit log. Implemented in clusterd/server/handlers/record.py."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ OnAnswer = Callable[[Mapping[str, Any]], None]
 
 
 class Recorder(Protocol):
-    """Keeps the record."""
+    """Writes requests and their outcomes to the audit log."""
 
     def on_request(self, caller: Peer, operation: Operation, request: Request) -> OnAnswer | None:
         """Return the function that records a request's outcome; None if it is not recorded."""

@@ -1,7 +1,7 @@
-"""Checks the session or API token with which a connection acts for a user, for as long as the connection lasts.
+"""Checks the session ticket or API token with which a connection acts for a user, for the life of the connection.
 
-Removing a node or replacing the cluster key ends all sessions. The one connection that has made this change stays valid
-for a short time, because its command has further steps, such as replacing the certificates.
+Removing a node or replacing the cluster key ends all sessions. The connection that made this change gets a short grace
+period, because its command has further steps, such as replacing the certificates.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ class Session:
             return False
 
     def before_change(self) -> None:
-        """Prepare for an operation that `ends_sessions`."""
+        """Obtain a grace period for this connection before it runs an operation that is marked `ends_sessions`."""
         self._extended = self._extended or self._users.extend(self._credential)
 
     def after_change(self) -> None:
-        """Give up the extension unless it is needed now, so that it does not outlast the changes of others."""
+        """Drop the grace period if the credential is still valid, so that later changes can end the session."""
         try:
             if self._extended and self._users.identify(self._credential) is not None:
                 self._extended = ""

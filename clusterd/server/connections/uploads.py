@@ -16,7 +16,7 @@ PIECE_BYTES = INLINE_BYTES
 
 
 class Contents:
-    """Collects the pieces that one client sends. most: limit in bytes; 0 for clients that may not write."""
+    """Collects the pieces of a file from one client. most: size limit in bytes; 0 for clients that may not write."""
 
     __slots__ = ("_pieces", "_size", "most")
 

@@ -1,7 +1,7 @@
-"""Decides which requests belong in the record, and puts them into words.
+"""Decides which requests belong in the audit log, and describes them in words.
 
-Every operation that needs more than the right to read is recorded, unless it is declared as `unrecorded`. One without
-an `action` appears under its name. Only names, paths and roles are taken from a request; its data may be secret.
+Every operation that needs more than read permission is recorded, unless it is declared as `unrecorded`. An operation
+without an `action` is listed by name. Only names, paths and roles are taken from a request; its data may be secret.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Action(NamedTuple):
 
 
 def is_changing(operation: Operation) -> bool:
-    """Return True if an operation is recorded for all callers, by its declaration."""
+    """Return True if an operation's declaration requires an audit log entry for every caller."""
     return operation.permission not in ("read", "group") and not operation.unrecorded
 
 
@@ -72,7 +72,7 @@ def is_secret(path: str) -> bool:
 
 
 def topic_of(path: str) -> Topic | None:
-    """Return the topic under which a change of this entry is recorded even for local programs, or None."""
+    """Return the audit log topic for changes to this path, or None if changes by local programs are not recorded."""
     if not is_reserved(path):
         return None
     if is_secret(path):
@@ -83,7 +83,7 @@ def topic_of(path: str) -> Topic | None:
 
 
 def may_matter(operation: Operation, request: Request, remote: bool) -> bool:
-    """Return False for most requests that have no actions. This is fast, because every request passes here."""
+    """Return False for most requests that need no audit log entry. This check runs on every request, so it is fast."""
     if isinstance(request, FileChange | Transaction):
         return remote or any(map(topic_of, request.touched()))
     if isinstance(request, SendToGroup):
@@ -94,10 +94,10 @@ def may_matter(operation: Operation, request: Request, remote: bool) -> bool:
 
 
 def describe(operation: Operation, request: Request, answer: Answer, remote: bool, trusted: bool) -> Iterator[Action]:
-    """Yield what a request has done, or would have done.
+    """Yield the actions that a request has performed, or would have performed.
 
-    remote:  True if it came through the network. Otherwise, reads and the routine of programs are left out.
-    trusted: True if it came from root or the daemon's user on this host.
+    remote:  True if the request came over the network. Otherwise, reads, leases and status values are omitted.
+    trusted: True if the request came from root or the daemon's user on this host.
     """
     if isinstance(request, FileChange | Transaction):
         yield from _file_changes(request, remote)
@@ -120,7 +120,7 @@ def describe(operation: Operation, request: Request, answer: Answer, remote: boo
 
 
 def _configuration_changes(what: str, answer: Answer) -> Iterator[Action]:
-    """Yield the changes in as many entries as they need, so that none can be hidden behind others."""
+    """Yield configuration changes, split over enough log entries that a long list cannot hide any of them."""
     if answer is None:
         yield Action("change", what)
         return
@@ -178,7 +178,7 @@ def _name(path: str) -> str:
 
 
 def _rights(part: PathRequest) -> str:
-    """Return the role and the second factor in the new file of a user or token, in parentheses, or ""."""
+    """Describe the role and second factor that a write gives to a user or token, in parentheses, or return ""."""
     data = getattr(part, "data", b"")
     if part.path != JOIN_PASSWORD and part.path.rpartition("/")[0] not in (WEB_USERS, API_TOKENS):
         return ""
@@ -192,12 +192,15 @@ def _rights(part: PathRequest) -> str:
 
 
 def _short(path: str) -> str:
-    """Shorten a path in the middle, so that what follows it stays in the entry."""
+    """Shorten a long path in the middle, so that the text after the path still fits in the log entry."""
     return path if len(path) <= 120 else f"{path[:60]}...{path[-57:]}"
 
 
 def _guest_requests(messages: list[bytes], trusted: bool) -> Iterator[Action]:
-    """Yield the requests among the messages of guests/cluster/calls.py. The services' own calls name no user."""
+    """Yield an action for each guest request in these messages (guests/cluster/calls.py).
+
+    Calls between the services themselves name no user, and are skipped.
+    """
     for data in messages:
         if trusted and b"request" not in data[:64]:
             continue

@@ -10,7 +10,7 @@ MAX_KEYS = 4096
 class Allowance:
     """Allows each key `burst` events at once, and then one every `interval` seconds.
 
-    Beyond MAX_KEYS, the key that was used longest ago starts anew.
+    If there are more than MAX_KEYS keys, the least recently used key is dropped, which resets its limit.
     """
 
     def __init__(self, burst: int, interval: float) -> None:

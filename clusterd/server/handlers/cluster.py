@@ -160,7 +160,7 @@ class Administration:
         return await self._context.host.verify_store()
 
     def stop_node(self, node: int, reason: str) -> None:
-        """Have a member leave the cluster cleanly and end its daemon. This node can be stopped, too."""
+        """Ask a member to leave the cluster cleanly and stop its daemon. The member may be this node."""
         self._in_cluster()
         self._driver.call_core(self._node.request_stop, node, reason)
 

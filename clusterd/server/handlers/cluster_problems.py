@@ -162,13 +162,13 @@ class ClusterProblems:
         return own._replace(onsets=self._onsets.by_kind()).encode()
 
     def way_out(self) -> str:
-        """Return a sentence for a caller who cannot read the files, because this node's store is damaged."""
+        """Return advice for a caller who cannot read files because this node's store is damaged."""
         if hint := self._repair_hint():
             return f"To bring back what is readable: {hint[0].lower()}{hint[1:]}"
         return "The other nodes are restoring it: try again, or use one of them"
 
     def _store_problems(self, members: list[int]) -> Iterator[Problem]:
-        """Yield the damaged stores and failed disks as they are now. A recovery must end its problem at once."""
+        """Yield the current problems of damaged stores and failed disks, uncached so that a recovery shows at once."""
         node = self._node
         for member in members or [node.me]:
             if (state := node.node_status.get_value(member, STORE_STATE_KEY)) is not None:
@@ -176,7 +176,7 @@ class ClusterProblems:
                 yield problems.store_problem(member, name, trouble, self._repair_hint())
 
     def _repair_hint(self) -> str | None:
-        """Return what an operator must do about damaged stores; None if the members restore them."""
+        """Return what an operator must do about damaged stores, or None if the members restore them automatically."""
         node, config = self._node, self._node.active_config.config
         if (best := node.replica.node_to_recover()) is None or node.configuration is None:
             return None

@@ -123,7 +123,7 @@ class ConfigFileWrites:
         return replica.is_readable() and replica.state.outcome(ident.id) is not None
 
     async def _remove_leftovers(self, refused: Operation, text: bytes) -> None:
-        """Remove what another program has prepared to add a node (foreign_joins.py)."""
+        """Remove what was left behind by another program's refused attempt to add a node (foreign_joins.py)."""
         state = self._node.replica.state
         if parts := find_leftovers(state, refused, text, self._node.active_config.config):
             ident = parse_operation_id(f"{os.urandom(16).hex()}-{state.index:x}")

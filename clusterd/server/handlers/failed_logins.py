@@ -1,7 +1,7 @@
-"""Writes failed logins to this node's journal, and a summary of them to the record.
+"""Writes failed logins to this node's journal, and a summary of them to the audit log.
 
-A stranger decides how many there are. So a failed login changes nothing in the cluster, and the lines are limited.
-packaging/fail2ban/clusterd.conf matches them: their form must not change.
+An attacker can cause any number of failed logins, so they change nothing in the cluster, and their log lines are
+rate-limited. The format of these lines must not change, because packaging/fail2ban/clusterd.conf matches them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class FailedLogins:
 
     clock:     returns monotonic seconds.
     later:     calls a function after a number of seconds.
-    summarize: adds a text to the record.
+    summarize: adds a text to the audit log.
     """
 
     def __init__(

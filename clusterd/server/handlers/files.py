@@ -69,7 +69,7 @@ class LocalFiles:
         self._changes = ConfigFileWrites(context, self.proposals, self.barriers.confirm)
 
     def _propose(self, operation: Operation) -> None:
-        """Pass an operation to the node. If others are pending, let those that arrive together share a message."""
+        """Pass an operation to the node. If other operations are pending, batch those that arrive together."""
         if self._node.replica.has_pending:
             self._driver.call_core_in_batch(self._node.propose, operation)
         else:
@@ -85,7 +85,7 @@ class LocalFiles:
     def start_put(
         self, path: str, data: Content, if_revision: int | None, operation_id: str
     ) -> LaterAnswer | Coroutine[None, None, Written]:
-        """Start `put`. An ordinary small file needs no task."""
+        """Write a file like `put`, but avoid creating an asyncio task if it is a small, ordinary file."""
         if isinstance(data, bytes) and len(data) <= INLINE_BYTES:
             ident = parse_operation_id(operation_id)
             operation = Operation(ident.id, Kind.PUT, path, data, condition=if_revision, since=ident.since)
@@ -137,7 +137,7 @@ class LocalFiles:
     def start_transaction(
         self, conditions: list[tuple[str, int]], parts: list[Part], operation_id: str
     ) -> LaterAnswer | Coroutine[None, None, Done]:
-        """Start `transaction`. Ordinary changes with little data need no task."""
+        """Run a transaction like `transaction`, but avoid creating an asyncio task for small, ordinary changes."""
         if all(isinstance(part.data, bytes) and len(part.data) <= INLINE_BYTES for part in parts):
             ident = parse_operation_id(operation_id)
             operation = transaction(parts, conditions, ident.id)
@@ -196,10 +196,10 @@ class LocalFiles:
         return mark_of(replica.state, name, node.me, self._history(), refusal, group)
 
     def step(self, known: Mapping[str, Any] | None, mark: Mark) -> Step:
-        """Return the step that updates a client's copy to the current tree.
+        """Return the update that brings a client's copy of the tree up to date.
 
-        known: the copy's last mark. If it is None or from another history, the step contains the whole tree.
-        mark:  the current tree's mark.
+        known: the copy's last `mark`. If it is None or from another history, the update contains the whole tree.
+        mark:  the result of `mark` for the current tree.
         """
         state = self._node.replica.state
         if state.limits.level < FILES_LEVEL:  # mounted file systems keep copies and need all features of the store
@@ -209,7 +209,8 @@ class LocalFiles:
     async def cat(self, path: str, linearizable: bool) -> FileData:
         """Return a file.
 
-        linearizable: first wait for a new barrier. Raises NoQuorum if it cannot be confirmed.
+        linearizable: first wait for a read barrier, so that all completed writes are visible. Raises NoQuorum if the
+                      barrier cannot be confirmed.
         """
         if linearizable:
             await self.barriers.confirm()

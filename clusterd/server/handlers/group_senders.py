@@ -1,8 +1,8 @@
 """Passes messages of local group members to the ring.
 
 Messages sent in the same event loop iteration are passed to the ring together and share packets. Only the first two
-may go alone, if their senders have nothing more to send. At most TURN messages of waiting senders are passed at a time,
-so that they do not delay the token. While the ring has no room, senders wait in order of arrival.
+may skip this batching, if their senders have nothing more to send. While the ring has no room, messages wait in order
+of arrival. At most TURN waiting messages are passed at a time, so that they do not delay the token.
 """
 
 from __future__ import annotations
@@ -91,13 +91,11 @@ class GroupSenders:
     def send_directly(
         self, group: bytes, pid: int, payload: bytes | memoryview, fragment: bool = False, more: bool = False
     ) -> asyncio.Future[None] | None:
-        """Send one message, and return None if the ring has accepted it.
+        """Send one message. Return None if the ring has accepted it at once, otherwise queue it and return a future.
 
-        Otherwise, the message waits for its turn, and the returned future is done when the ring has accepted it, or
-        fails with Refused. Until then, the caller must not send another message. If it cancels the future, the message
-        is dropped. Raises Refused.
-
-        more: True if the sender has further requests. Otherwise, it may be waiting for this message.
+        The future completes when the ring accepts the message, or fails with Refused. Until then, the caller must not
+        send another message. Cancelling the future drops the message. Raises Refused.
+        more: True if the sender has further requests. Otherwise, the sender may be waiting for this message.
         """
         self._context.require_staying()
         if not (more or self._turn_due or self._requests) and self._node.group_room():

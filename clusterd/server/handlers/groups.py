@@ -31,7 +31,7 @@ EVENT_BYTES = 1 << 20
 
 
 class DirectMember(Protocol):
-    """A local process that receives each event of its group at once, from its join until the ring orders its leave."""
+    """A local process that receives each event of its group unbatched, until the ring delivers its leave."""
 
     pid: int
 
@@ -98,7 +98,7 @@ class ProcessGroups:
         return lambda reason: self._leave(group, member, reason)
 
     def join_directly(self, group: bytes, member: DirectMember) -> None:
-        """Add a member that receives each event on its own. Raises the same errors as `join_group`."""
+        """Add a member that receives events one at a time, not in batches. Raises the same errors as `join_group`."""
         self._join(group, member)
 
     def leave_directly(self, group: bytes, member: DirectMember, reason: Reason) -> None:

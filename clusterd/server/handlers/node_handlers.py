@@ -176,7 +176,7 @@ class NodeHandlers:
 
     @property
     def store_current(self) -> bool:
-        """True if the tree belongs to an open primary. Otherwise, other nodes may have a newer tree.
+        """True if the tree belongs to an active primary partition. Otherwise, other nodes may have a newer tree.
 
         Store watchers are called when this changes.
         """
@@ -186,7 +186,7 @@ class NodeHandlers:
     def store_awaited(self) -> bool:
         """True shortly after the daemon's start, while the tree is not yet current.
 
-        Clients without a copy wait until this is False.
+        Clients that have no copy of the tree yet wait until this is False.
         """
         return self._loop.time() < self._awaited_until and not self.store_current
 
@@ -304,7 +304,7 @@ class NodeHandlers:
         return found
 
     def read_own_certificate(self) -> tuple[bytes, bytes] | None:
-        """Return this node's own certificate and its key, or None if it has none. A missing key is empty."""
+        """Return this node's custom certificate and its key, or None if it has none. A missing key is empty."""
         state, name = self._node.replica.state, self.node_name
         chain, key = state.get(own_certificate_path(name)), state.get(own_key_path(name))
         if chain is None:
@@ -320,7 +320,7 @@ class NodeHandlers:
 
 
 def _load_password_check(values: StatusValues, host: DaemonServices, local: NodeValues) -> PasswordCheck:
-    """Return the check of passwords, with the used codes and known addresses from the disk."""
+    """Create the password checker, and load the used codes and known addresses from disk."""
     read, write = host.read_state, host.write_state
     return PasswordCheck(
         guesses.Guesses(values, time.time),
@@ -333,7 +333,7 @@ def _load_password_check(values: StatusValues, host: DaemonServices, local: Node
 
 
 def _subscribe(watchers: list[Callable[..., None]], push: Callable[..., None]) -> Cancel:
-    """Add a watcher. The result forgets it when called, so that a closed stream is not part of a reference cycle."""
+    """Add a watcher, and return a function that removes it and drops the reference to it, to avoid reference cycles."""
     watchers.append(push)
     subscribed = [push]
 

@@ -89,7 +89,7 @@ class NodeValues:
         return self._node.active_config.config.name_of(node)
 
     def _id_of(self, name: str) -> NodeId:
-        """Return the id of a node, which may be a removed one with log entries. Raises NoSuchEntry."""
+        """Return the id of a named node, including a removed node that still has log entries. Raises NoSuchEntry."""
         for node in (*self._node.active_config.config.transport.nodes, *self._node.node_status.log.node_logs):
             if self._name(node) == name:
                 return node
@@ -215,7 +215,7 @@ class NodeValues:
         return {"name": name, "text": self.specials.text(name)}
 
     def set_debug(self, on: bool) -> Debug:
-        """Log debug messages too, or restore the log level that the daemon was started with."""
+        """Turn debug logging on, or restore the log level that the daemon was started with."""
         log.threshold.debugging = on
         return {"debug": on}
 

@@ -1,7 +1,7 @@
-"""Records when each problem began, so that whoever reports a problem does not have to.
+"""Tracks when each problem began, so that the code that detects a problem does not have to.
 
-A problem began when this node first noticed it. The members publish these times and adopt each other's, so that all
-show the same one, even after a restart.
+A problem's start time is when this node first noticed it. The members publish these times and adopt each other's, so
+that all members show the same time, even after a restart.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ class Onsets:
         self._since: dict[tuple[str, str], float] = {}  # by kind and text
 
     def date(self, found: Sequence[Problem], now: float) -> list[Problem]:
-        """Return the current problems, each with its `since`, and drop the times of those that have ended.
+        """Return the current problems with `since` filled in, and drop the start times of problems that have ended.
 
-        A problem that knows its own time keeps it. A problem whose text has changed is still the same problem.
+        A problem that already has a `since` keeps it. A problem whose text has changed is still the same problem.
         """
         keys = [(_kind(one), one["text"]) for one in found]
         reworded = {key[0]: self._since[key] for key in sorted(self._since.keys() - set(keys))}
@@ -39,14 +39,14 @@ class Onsets:
         return [{**one, "since": self._since[key]} for key, one in zip(keys, found, strict=True)]
 
     def by_kind(self) -> dict[str, float]:
-        """Return the times to publish: those of the problems that code and node identify."""
+        """Return the start times to publish. Omit problems that are not uniquely identified by their code and node."""
         counts = Counter(kind for kind, _ in self._since)
         return {kind: since for (kind, _), since in self._since.items() if counts[kind] == 1}
 
     def adopt(self, published: Iterable[Mapping[str, float]], started: float) -> None:
-        """Adopt the earlier times of other members. started: when this daemon started.
+        """Adopt earlier start times from other members. started: when this daemon started.
 
-        A much earlier time is ignored if this node was running then: it comes from the other side of a split.
+        Ignore a much earlier time if this daemon was running then, because that time comes from another partition.
         """
         for times in published:
             for key, own in self._since.items():

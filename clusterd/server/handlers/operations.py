@@ -52,13 +52,13 @@ def _ping(node: NodeHandlers, _: Request) -> status.Pong:
 
 
 def _transaction(node: NodeHandlers, asked: ask.files.Transaction, client: Client) -> object:
-    """Make several changes, after the client's earlier ones."""
+    """Run a transaction without overtaking the client's earlier changes."""
     run = node.files.transaction if client.has_unstarted_requests else node.files.start_transaction
     return run(list(asked.conditions.items()), asked.parts, asked.operation_id)
 
 
 def _put(node: NodeHandlers, asked: ask.files.Put, revision: int | None, client: Client) -> object:
-    """Write a file, after the client's earlier changes."""
+    """Write a file without overtaking the client's earlier changes."""
     put = node.files.put if client.has_unstarted_requests else node.files.start_put
     return put(asked.path, asked.data, revision, asked.operation_id)
 

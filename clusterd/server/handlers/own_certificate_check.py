@@ -1,4 +1,4 @@
-"""Reports a node's own certificate if it cannot be used or was not renewed in time."""
+"""Reports a problem if a node's custom certificate is unusable or was not renewed in time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from clusterd.host.own_certificate import OwnCertificate, UnusableError, load_ow
 
 
 class OwnCertificateCheck:
-    """Loads the certificate again whenever its files have changed.
+    """Checks a node's custom certificate, and reloads it whenever its files have changed.
 
     read: returns the certificate and its key, or None if the node has none.
     """
@@ -23,7 +23,7 @@ class OwnCertificateCheck:
         self._loaded: OwnCertificate | str = ""  # or the reason why it cannot be used
 
     async def find_problem(self, node: int, name: str) -> Problem | None:
-        """Return the problem of this node's certificate, if it has one. The cluster itself never depends on it."""
+        """Return the problem with this node's custom certificate, if any. The cluster never needs this certificate."""
         files = self._read()
         if files is None:
             return None

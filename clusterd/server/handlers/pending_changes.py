@@ -96,7 +96,7 @@ class PendingChanges:
         self._expected.resolve(votes, None)
 
     def new_trial(self) -> TrialFields:
-        """Return the trial fields for the change that has just become active."""
+        """Return the response fields that describe whether the change just activated still needs confirmation."""
         coordinator = self._node.trial_coordinator
         if coordinator.trial.is_open:
             return {"confirm_s": float(coordinator.trial.record.window), "confirm_why": None, "warnings": []}

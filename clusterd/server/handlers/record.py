@@ -1,10 +1,10 @@
-"""Keeps the record: who has changed what, logged in or read a secret. Entries go to the cluster log and the journal.
+"""Writes the audit log (the "record") of changes, logins and reads of secrets to the cluster log and the journal.
 
-The server reports each request with the caller that it has identified (actions.py selects them). Callers can add
-notes, but only root and the daemon's user choose their author, and nobody gets a tag of the daemon.
+The server reports each request with its identified caller, and actions.py selects those to log. Callers can also add
+notes. Only root and the daemon's user can choose a note's author, and no note can use one of the daemon's tags.
 
-Each author has an allowance for each topic. Entries beyond it are only counted in the cluster log, so that authors
-cannot quickly displace their own earlier entries. cfs/node_status/log_shares.py protects those of other authors.
+Each author has a rate limit for each topic. The cluster log only counts the entries above the limit, so that authors
+cannot quickly push out their own earlier entries. cfs/node_status/log_shares.py protects the entries of other authors.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ AddEntry = Callable[[str, str, str, int, int], object]
 
 
 class Record:
-    """The record of one node. Implements `Recorder`.
+    """The audit log of one node. Implements `Recorder`.
 
     exists: returns True if the tree has an entry with this path.
     clock:  returns monotonic seconds.
@@ -180,5 +180,5 @@ class Record:
 
 
 def tag_of_note(tag: str) -> str:
-    """Return the tag for a note of root's."""
+    """Return the tag for a note that root has written. A tag reserved for the daemon is replaced with NOTE."""
     return NOTE if is_daemon_tag(tag) else tag

@@ -199,12 +199,12 @@ class ManualRecovery:
         }
 
     def _has_settled(self) -> bool:
-        """Return True once the ring that names the new holders of the tree has formed, and has the arbiter's vote."""
+        """Return True once a new ring has recorded which nodes now hold the tree, and has the arbiter's vote."""
         replica = self._node.replica
         return not replica.needs_new_ring and not replica.write_refusal() and self._views.quorum()["quorate"]
 
     async def _lower_expected(self, done: list[Step]) -> None:
-        """Expect only the votes that are present."""
+        """Lower the expected votes to the number of votes that are present."""
         votes = self._views.quorum()["votes"]
         expected, total = votes["expected"], votes["total"]
 
@@ -266,9 +266,9 @@ class ManualRecovery:
         await wait_until_async(lambda: set(self._members) <= replica.status().voter_set.keys(), _OPENS, _POLL)
 
     async def _inform_arbiter(self) -> RecoveryClaim | None:
-        """Have the arbiter record the recovery first. Otherwise, it could vote for nodes without these writes.
+        """Ask the arbiter to record the recovery first, so that it cannot vote for nodes that lack this node's writes.
 
-        Return what it has recorded, or None if no arbiter is configured. Raises Refused.
+        Return the recorded claim, or None if no arbiter is configured. Raises Refused.
         """
         device, claim = self._node.device, self._node.replica.recovery_claim()
         if claim is None:

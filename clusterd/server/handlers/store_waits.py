@@ -18,8 +18,7 @@ class Reopening:
     """Lets writes wait while a quorate node's store reopens.
 
     After a membership change, the store is closed for a few milliseconds, until the members have the new epoch on disk.
-
-    changed: called when the tree's mark may have changed.
+    changed: called when the tree's reported state (`Mark`), such as whether it is writable, may have changed.
     """
 
     def __init__(self, context: HandlerContext, changed: Callable[[], None]) -> None:

@@ -15,7 +15,7 @@ MayTouch = Callable[[str], bool]
 
 
 class TreeHistory:
-    """Answers questions about the past of this node's tree."""
+    """Serves the change history and the earlier versions of this node's tree."""
 
     def __init__(self, context: HandlerContext) -> None:
         self._context = context

@@ -33,7 +33,7 @@ _ENTRY_COST = 100  # bytes counted for an entry in addition to its path and data
 
 
 class TreeStream(Subscription):
-    """Streams the tree to one client's copy. known: the client's last mark; None if it has no copy."""
+    """Streams the tree to one client's copy. known: the last `Mark` that the client received; None without a copy."""
 
     def __init__(self, client: Client, ident: int, node: NodeHandlers, known: Mapping[str, Any] | None) -> None:
         super().__init__(client, ident)
@@ -74,7 +74,7 @@ class TreeStream(Subscription):
             self._client.send(*messages)
 
     def _start_step(self) -> bool:
-        """Prepare the next step. Return False if there is nothing new."""
+        """Prepare the next update for the client's copy. Return False if there is nothing new."""
         if not self._node.store_readable:
             if self._sent_mark is None or not self._sent_mark["writable"]:
                 return False
@@ -96,7 +96,7 @@ class TreeStream(Subscription):
         return True
 
     def _send_mark(self, mark: Mapping[str, Any]) -> None:
-        """Prepare a step that consists only of this mark."""
+        """Prepare an update that contains no entries, only this summary of the tree's state (`Mark`)."""
         self._sent_mark = mark
         self._step = iter(({"mark": mark},))
 
@@ -120,7 +120,7 @@ def _size(event: Mapping[str, Any]) -> int:
 
 
 def events(step: Step, mark: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Yield the events of one step."""
+    """Yield the stream events for one update of a client's copy, ending with `mark`."""
     if step.whole:
         yield {"whole": True}
     for first in range(0, len(step.gone), _ENTRIES):

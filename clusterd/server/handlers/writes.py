@@ -84,9 +84,9 @@ class Proposals:
     def start(
         self, operation: Operation, ident: OperationId, answer: Callable[[Outcome], object]
     ) -> LaterAnswer | None:
-        """Propose an operation like `run`, but without a task. Return None if it must wait for the store to reopen.
+        """Propose an operation like `run`, but without an asyncio task. Return None if the store must reopen first.
 
-        answer: returns the client's answer if the operation has succeeded.
+        answer: builds the client's answer from the outcome of a successful operation.
         """
 
         def on_outcome(outcome: Outcome) -> None:

@@ -1,1 +1,1 @@
-"""The HTTP API for programs. docs/reference/http-api.md describes it for their authors."""
+"""The HTTP API for programs, documented in docs/reference/http-api.md."""

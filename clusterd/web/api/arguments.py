@@ -1,6 +1,6 @@
 """Translates between HTTP requests, JSON, and the arguments and results of the daemon's operations.
 
-Binary data is text in JSON. A field `encoding` beside it is `utf-8` or `base64`, as in `clusterctl --json`.
+JSON carries binary data as text. The accompanying `encoding` field is `utf-8` or `base64`, as in `clusterctl --json`.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def parse_query(operation: Operation, query: Mapping[str, list[str]], fixed: Map
 def check(operation: Operation, arguments: Mapping[str, Any]) -> Any:
     """Return the validated request. Raises UsageError.
 
-    The daemon checks it again, but it closes the connection after some malformed requests.
+    The daemon validates requests too, but some malformed ones would make it close the connection.
     """
     try:
         return operation.request.model_validate(with_placeholder(operation, arguments))
@@ -99,12 +99,12 @@ def has_ident(operation: Operation) -> bool:
 
 
 def with_placeholder(operation: Operation, arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """Add a valid operation id, because the client adds the real one later."""
+    """Return the arguments with a placeholder operation id, if one is needed. The client adds the real id later."""
     return {**arguments, "operation_id": "0" * 32} if has_ident(operation) else dict(arguments)
 
 
 def decode_data(arguments: dict[str, Any]) -> dict[str, Any]:
-    """Replace encoded data by bytes, also in the parts of a transaction. Raises UsageError."""
+    """Decode the `data` argument to bytes, including in each part of a transaction. Raises UsageError."""
     parts = arguments.get("parts")
     if isinstance(parts, list):
         arguments["parts"] = [decode_data(part) if isinstance(part, dict) else part for part in parts]
@@ -125,7 +125,7 @@ def decode_data(arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 def encode_data(result: dict[str, Any]) -> dict[str, Any]:
-    """Replace bytes in a result, and in the objects of its lists, by encoded data."""
+    """Encode a result's binary `data` as text, including the `data` of objects in the result's lists."""
     for name, value in result.items():
         if isinstance(value, list) and value and isinstance(value[0], dict) and "data" in value[0]:
             result = {**result, name: [encode_data(one) for one in value]}

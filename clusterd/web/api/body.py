@@ -51,9 +51,9 @@ class Body:
         return value
 
     async def discard(self) -> None:
-        """Receive the rest of the body. Otherwise, many clients would not read the response that refuses it.
+        """Read and discard the rest of the body. Otherwise, many clients would never read the error response.
 
-        Clients that wait for permission to send the body do not send it.
+        A client that sent an Expect header is still waiting to send its body, so there is nothing to discard.
         """
         if "expect" in self._request.headers:
             return

@@ -1,4 +1,4 @@
-"""Reads and writes the replicated files. Their content is sent as it is, and the ETag is the revision."""
+"""Reads and writes the replicated files. File content is sent unencoded, and the ETag is the file's revision."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ async def remove(request: Request, cluster: Gateway, path: str) -> Response:
 
 
 def _expected_revision(request: Request) -> int | None:
-    """Return the revision that the entry must have before the change; 0 for none, None for any. Raises UsageError."""
+    """Return the revision that the request requires: 0 for "must not exist", None for any. Raises UsageError."""
     match, none = (request.headers.get(name) for name in ("if-match", "if-none-match"))
     if none is not None:
         if match is not None or none.strip() != "*" or request.method != "PUT":

@@ -23,7 +23,7 @@ _READING = 30.0  # seconds; a search in the history takes long
 
 
 class Gateway(AsyncClient):
-    """A client that can call each operation by its declaration.
+    """A client that can call any operation, given its `Operation` declaration.
 
     in_browser: the caller is a page in a browser, which never receives private files and therefore cannot move them.
     """
@@ -61,7 +61,7 @@ async def connect(path: str, request: Request) -> Gateway:
 async def subscribe(
     path: str, request: Request, operation: Operation, arguments: Mapping[str, Any]
 ) -> tuple[AsyncConnection, Mapping[str, Any]]:
-    """Start a stream on a connection of its own, with the permissions of the request's user.
+    """Start a stream on a dedicated connection, with the permissions of the request's user.
 
     Return the connection and the daemon's response. Raises ClientError, or Refusal without a valid credential.
     """

@@ -37,7 +37,7 @@ _PATHS = {
 
 
 class Field(NamedTuple):
-    """One argument of an operation, or one field of a type. link: the name of the type that `kind` mentions, or ""."""
+    """An operation's argument, or a type's field. link: the name of the type that `kind` refers to, or ""."""
 
     name: str
     kind: str
@@ -110,7 +110,7 @@ def _field(name: str, schema: Schema, required: bool) -> Field:
 
 
 def _kind(schema: Schema) -> tuple[str, str]:
-    """Return the type of a value in words, and the name of the type that it mentions, or ""."""
+    """Return a readable description of a schema's type, and the name of the type that it refers to, or ""."""
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
         return name, name
@@ -127,7 +127,7 @@ def _kind(schema: Schema) -> tuple[str, str]:
 
 
 def _example(method: str, path: str, body: Schema | None) -> str:
-    """Return the options of curl before the address."""
+    """Return the options that precede the URL in an example curl command."""
     if path.endswith("/watch"):
         return "-N "
     if path.startswith("/files/") and method == "PUT":

@@ -14,7 +14,7 @@ HEADERS = {"cache-control": "no-store"}
 
 
 class Refusal(Exception):  # noqa: N818  an answer, which may be the fault of nobody
-    """Raised to answer a request with an error and a status that does not follow from the error's code."""
+    """Raised to answer a request with an error and an explicit HTTP status, instead of the error's default status."""
 
     def __init__(self, status: int, error: ClientError, headers: Mapping[str, str] | None = None) -> None:
         super().__init__(error.message)
@@ -56,16 +56,16 @@ def changed_meanwhile(path: str, current: int) -> Refusal:
 
 
 def history_gone(error: ClientError) -> Refusal:
-    """Refuse a watch whose first changes are no longer known."""
+    """Refuse a watch whose starting revision is no longer in the history."""
     hint = "read the tree again, then watch from its revision"
     return Refusal(410, Failed(error.message, hint, error.node, **error.details))
 
 
 def status_of(error: ClientError) -> int:
-    """Return the HTTP status of a daemon's error.
+    """Return the HTTP status for an error from the daemon.
 
-    An operation that was refused for a reason without a code of its own conflicts with the state of the cluster. Only
-    such a refusal has an errno name; an internal error has none.
+    The generic code FAILED with an errno name means that the state of the cluster prevents the operation (409).
+    Internal errors have the same code, but no errno name.
     """
     if error.code == "FAILED" and "errno" in error.details:
         return 409

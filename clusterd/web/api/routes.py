@@ -41,7 +41,10 @@ class Target(NamedTuple):
 
 
 def _paths() -> tuple[dict[str, Methods], dict[str, tuple[str, Methods]]]:
-    """Return path -> methods, and for paths such as `/files/{path}` first part -> argument and methods."""
+    """Return two routing tables: exact path -> methods, and first path segment -> (argument name, methods).
+
+    The second table is for paths with an argument, such as `/files/{path}`.
+    """
     exact: dict[str, Methods] = {}
     variable: dict[str, tuple[str, Methods]] = {}
     for operation in OPERATIONS.values():
@@ -152,7 +155,7 @@ def _find(path: str, request: Request) -> Target:
 
 
 def _allow(request: Request, methods: list[str]) -> None:
-    """Raise Refusal if the request has another method."""
+    """Raise Refusal unless the request uses one of `methods`. GET also allows HEAD."""
     allowed = sorted({*methods, "HEAD"} if "GET" in methods else methods)
     if request.method not in allowed:
         raise wrong_method(request.method, allowed)

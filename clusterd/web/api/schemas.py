@@ -1,6 +1,6 @@
 """Derives JSON schemas from the types of the socket's operations.
 
-The docstrings of these types describe their fields. Here, each description moves to its field.
+The docstrings of these types describe their fields. This module copies each description into the field's schema.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class Schemas:
         return self._found[operation.name, "result"]
 
     def arguments(self, operation: Operation) -> Schema:
-        """Return a copy of the schema of an operation's arguments, without the operation id in a header."""
+        """Return a copy of an operation's argument schema. Omit the operation id unless it is part of the path."""
         schema = self._found[operation.name, "arguments"]
         if "$ref" in schema:
             schema = self.components[schema["$ref"].removeprefix(_REFERENCE)]
@@ -103,7 +103,7 @@ def _references(schema: Any) -> Iterator[str]:
 
 
 def _objects(schema: Any) -> Iterator[Schema]:
-    """Yield each schema of an object with known fields, in any depth."""
+    """Yield every nested schema that describes an object with known fields."""
     if isinstance(schema, dict):
         if isinstance(schema.get("properties"), dict):
             yield schema
@@ -136,7 +136,7 @@ def _encode_data(schema: Schema) -> None:
 
 
 def _without_null(schema: Schema) -> Schema:
-    """Return the schema of an optional argument, which is omitted instead of null."""
+    """Remove null from the schema of an optional argument, because clients omit the argument instead."""
     kinds = [kind for kind in schema.get("anyOf", ()) if kind != {"type": "null"}]
     if len(kinds) != 1:
         return schema

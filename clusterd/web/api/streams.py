@@ -1,8 +1,7 @@
 """Streams the daemon's events to HTTP clients as server-sent events.
 
-Each event is one JSON object. If a stream of changes to the tree is interrupted, the client sends the id of its last
-event, which is a revision, and misses nothing. The last event of a stream that failed has the type `end` and contains
-the error.
+Each event is one JSON object. For changes to the tree, the event id is a revision. After an interruption, the client
+sends the last id that it received and misses nothing. A failed stream ends with an `end` event that contains the error.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ async def open_stream(path: str, request: Request, operation: Operation, opened:
     """Return a stream of an operation's events. Raises ClientError and Refusal.
 
     path:   the daemon's socket.
-    opened: user -> number of streams. Includes the new one while it lasts.
+    opened: user -> number of open streams. The new stream is counted until it ends.
     """
     query = read_query(request)
     last = request.headers.get("last-event-id")

@@ -17,11 +17,11 @@ from clusterd.web.worker.messages import Order
 
 
 class Choice(NamedTuple):
-    """One option of a list.
+    """One option in a selection list.
 
-    note:    shown beside it.
-    problem: the reason why it cannot be chosen.
-    targets: the hosts of a network, which is measured while the dialog is open.
+    note:    text shown next to the option.
+    problem: the reason why the option cannot be chosen.
+    targets: if the option is a network, the hosts to measure while the dialog is open.
     """
 
     value: str
@@ -35,15 +35,15 @@ class Choice(NamedTuple):
 class Field:
     """One field of a dialog.
 
-    name:     the command's argument or option that it sets, such as `NODE` or `--priority`.
-    type:     `hidden` for values that the page has already chosen. `secret` is never shown, logged or part of a
+    name:     the command argument or option that the field sets, such as `NODE` or `--priority`.
+    type:     `hidden` for values that the page has already chosen. A `secret` is never shown, logged or put on a
               command line. `words` sets an argument that can be repeated.
-    choices:  if given, the user selects one of them. Any other value counts as none. A hidden field with a single
-              choice always has that value.
-    value:    the default. A checkbox is set if it is not empty.
-    required: the command cannot run without it.
-    present:  the value before the change. While the field still has it, the command does not contain it.
-    further:  shown only on request, because the default suits most users. Such fields are the last ones.
+    choices:  if given, the user selects one of them, and any other value is treated as empty. A hidden field with a
+              single choice always has that value.
+    value:    the default. A checkbox is checked if its value is not empty.
+    required: the command cannot run without this field.
+    present:  the current value, before the change. The field is left out of the command while it has this value.
+    further:  an advanced field, shown only on request because the default suits most users. Such fields come last.
     """
 
     name: str
@@ -65,18 +65,18 @@ class Field:
 class Dialog:
     """A form for one command, whose workflow is in clusterd/web/worker/workflows.py.
 
-    command:       its words, such as `link add`.
-    text:          what the command does and what to consider before.
+    command:       the command's name, such as `link add`.
+    text:          what the command does and what to consider before running it.
     facts:         sentences about the present state, shown as a list.
     reveals:       the field of the command's answer that contains a new secret. It is shown once, and not stored.
     promise:       what the user must confirm with a checkbox, because the command cannot check it.
-    button:        the text of the button that runs it.
+    button:        the text of the button that runs the command.
     back:          the page to which the user returns.
-    dangerous:     the change cannot be undone by another one.
+    dangerous:     the change cannot be undone by another command.
     needs_quorum:  the command fails without quorum.
     previews:      the command has the option --dry-run, whose output is shown while the form is filled in.
     confirms:      the command asks for confirmation on a terminal. The button replaces this.
-    repeatable:    the command has the option --id. If its outcome is unknown, the user can ask again under the same id.
+    repeatable:    the command has the option --id. If its outcome is unknown, the user can retry with the same id.
     unlimited:     the command may run for hours.
     """
 
@@ -116,7 +116,7 @@ class Dialog:
 
     @property
     def is_complete(self) -> bool:
-        """True if the command can run: it has all required values, and one of them differs from the present ones."""
+        """True if all required fields are filled in and, when existing values are edited, at least one has changed."""
         if any(field.present for field in self.fields) and not any(
             field.value != field.present for field in self.fields if field.type != "hidden"
         ):
@@ -129,7 +129,7 @@ class Dialog:
 
     @property
     def line(self) -> str:
-        """The command line that does the same on a terminal, where the command prompts for secrets."""
+        """The equivalent command line for a terminal. It omits secrets, because the command prompts for them."""
         return shlex.join(("clusterctl", *self.words()))
 
     @property
@@ -167,7 +167,7 @@ class Dialog:
         return f"{path}?{urlencode(values)}"
 
     def order(self, dry_run: bool, operation_id: str = "") -> Order:
-        """Return the order for a worker. The button has answered the command's questions."""
+        """Return the request for a worker process. Add `--yes` if needed, because the button is the confirmation."""
         values = {field.name: field.value for field in self._given}
         secret = next((field.value for field in self.fields if field.type == "secret"), "")
         words = self.words(*["--yes"] * self.confirms, *["--dry-run"] * dry_run)

@@ -92,12 +92,12 @@ async def restore(request: Request, _: AsyncClient, __: Status) -> Dialog:
 
 
 def _fixed(name: str, path: str) -> Field:
-    """Return the field for the path of the page that led to the dialog."""
+    """Return a hidden field that holds the path for which the dialog was opened."""
     return Field(name, type="hidden", value=path, choices=(Choice(path, path),), required=True)
 
 
 async def _describe_loss(cluster: AsyncClient, entry: Entry) -> str:
-    """Return the effect of deleting an entry."""
+    """Return a text that explains what deleting this file or directory will remove."""
     kept = "It can be restored for 30 days."
     if entry["type"] != "dir":
         return f"This deletes the file with {formats.size(entry['size'])} on all nodes. {kept}"

@@ -1,4 +1,4 @@
-"""Dialogs that change the links. Each change is on trial until all nodes have confirmed it."""
+"""Dialogs that change the links. Each change is rolled back unless all nodes confirm it in time."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def _list_addresses(addresses: Mapping[str, str]) -> str:
 
 
 def _contains(network: SharedNetwork, link: LinkSettings) -> bool:
-    """Return True if a link's addresses belong to a network. Host names do not count."""
+    """Return True if any of a link's addresses is in the network. Host names are not resolved."""
     try:
         return any(ipaddress.ip_address(address) in network.network for address in link.addresses.values())
     except ValueError:
@@ -157,7 +157,7 @@ async def remove(request: Request, cluster: AsyncClient, status: Status) -> Dial
 
 
 def _chosen(request: Request, links: Mapping[int, LinkSettings]) -> int:
-    """Return the link that the page's address names, or the last one."""
+    """Return the link number given in the URL, or the highest link number by default."""
     text = request.query_params.get("K", "")
     return next((number for number in links if str(number) == text), max(links, default=0))
 

@@ -1,6 +1,6 @@
 """Dialogs that change the nodes of the cluster.
 
-The page of a node leads to its dialogs with the parameter NODE. Without it, the user selects the node.
+A node's page links to these dialogs with the query parameter NODE. Without that parameter, the user selects the node.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from clusterd.web.outlook import predict_removal
 
 
 def chosen_node(request: Request, status: Status) -> Node | None:
-    """Return the node in the dialog's address, or None."""
+    """Return the node named in the dialog's URL, or None."""
     name = request.query_params.get("NODE")
     return next((node for node in status["nodes"] if node["name"] == name), None)
 
 
 def node_field(status: Status, chosen: Node | None, local: bool = True) -> Field:
-    """Return the field NODE. It is hidden if the dialog's address contains the node.
+    """Return the NODE field, which is hidden if the dialog's URL already names the node.
 
-    local: whether it may be the node of this web service.
+    local: whether the user may select the node on which this web service runs.
     """
     if chosen is not None:
         return Field("NODE", type="hidden", choices=(Choice(chosen["name"], ""),), value=chosen["name"], required=True)
@@ -100,7 +100,7 @@ async def set_votes(request: Request, _: AsyncClient, status: Status) -> Dialog:
 
 
 async def set_address(request: Request, cluster: AsyncClient, status: Status) -> Dialog:
-    """Return the dialog, which offers the addresses that the node has published and does not use yet."""
+    """Return the dialog that changes a node's address. It offers the node's published addresses that are unused."""
     chosen = chosen_node(request, status)
     present = {link: one.addresses for link, one in (await read_links(cluster, status)).items()}
     used = {link: addresses.get(chosen["name"], "") if chosen else "" for link, addresses in present.items()}

@@ -65,7 +65,7 @@ async def reset_setting(request: Request, _: AsyncClient, __: Status) -> Dialog:
 
 
 def _chosen(request: Request) -> Setting:
-    """Return the setting that the page's address names, or the first one."""
+    """Return the setting named in the URL, or the first setting by default."""
     key = request.query_params.get("KEY")
     return next((one for one in SETTINGS if one.key == key), SETTINGS[0])
 

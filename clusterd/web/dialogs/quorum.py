@@ -68,7 +68,7 @@ async def remove_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
 
 
 async def lower_expected(_: Request, __: AsyncClient, status: Status) -> Dialog:
-    """Return the dialog for a cluster whose missing nodes are off, but will return later."""
+    """Return the dialog that lowers the expected votes while the missing nodes are temporarily switched off."""
     missing = [node["name"] for node in status["nodes"] if not node["online"]]
     named = join_names(missing) if missing else "every other node"
     return Dialog(

@@ -91,7 +91,7 @@ def _links(links: Links) -> list[Metric]:
 
 
 def _problems(status: Status) -> Metric:
-    """Count the problems by kind. Their texts are no labels, because each new text would be stored forever."""
+    """Count the problems by kind. Their texts are not used as labels, because Prometheus would keep each forever."""
     problems = gauge("clusterd_problems", "Problems of the whole cluster that `clusterctl status` lists, by kind.")
     kinds = Counter((one["check"], one["severity"]) for one in status.get("problems", []))
     for (check, severity), number in kinds.items():

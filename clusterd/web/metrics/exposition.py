@@ -16,8 +16,8 @@ _IN_LABEL = str.maketrans({"\\": r"\\", "\n": r"\n", '"': r"\""})
 class Metric:
     """One metric with its samples, one for each combination of labels.
 
-    kind: a counter only increases, apart from restarts of what it counts.
-    text: its meaning, in one line.
+    kind: "gauge" or "counter". A counter only increases, unless its source restarts.
+    text: the metric's one-line help text.
     """
 
     def __init__(self, name: str, kind: Literal["gauge", "counter"], text: str) -> None:

@@ -52,7 +52,7 @@ def _rings(status: Status, links: Links) -> list[Metric]:
 
 
 def _pacemaker_nodes(status: Status) -> Metric:
-    """Return the nodes. SUSE's dashboard finds a cluster by its designated controller: here the lowest member."""
+    """Return the node metric. SUSE's dashboard needs a designated controller, so report the lowest member id as one."""
     nodes = gauge("ha_cluster_pacemaker_nodes", "1 if the node has the status in the label.")
     first = min(status["quorum"]["members"], default=None)
     for node in status["nodes"]:

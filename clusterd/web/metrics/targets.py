@@ -1,4 +1,4 @@
-"""Lists all nodes for Prometheus' HTTP service discovery, so that new nodes are monitored without any change there.
+"""Lists all nodes for Prometheus' HTTP service discovery, so that Prometheus monitors new nodes automatically.
 
 Source: prometheus.io/docs/prometheus/latest/http_sd
 """
@@ -17,12 +17,12 @@ class TargetGroup(TypedDict):
 
 
 def list_targets(status: Status, host: str, port: int | None) -> list[TargetGroup]:
-    """Return a group for each node, with the labels `cluster` and `instance`, which is the node's name.
+    """Return a target group for each node, with the labels `cluster` and `instance` (the node's name).
 
-    Prometheus may not reach the cluster's networks. Therefore the other nodes get the same kind of address as the one
-    by which Prometheus has reached this node.
+    Prometheus may be unable to reach the cluster's networks. Each node is therefore listed with the same kind of
+    address that Prometheus used to reach this node.
 
-    host: this node's name or address in the request. A domain is added to the names of the other nodes, too.
+    host: this node's name or address in the request. If it has a domain, the other nodes' names get that domain too.
     port: the port in the request; None for the default.
     """
     own = next((node for node in status["nodes"] if node["local"]), None)

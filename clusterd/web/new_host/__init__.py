@@ -1,1 +1,1 @@
-"""The setup page of a host that is not in a cluster: creates or joins one."""
+"""The setup page, on which the user of a new host creates a cluster or joins one."""

@@ -1,8 +1,8 @@
-"""Serves the setup page. `clusterctl web` starts this process, without privileges, and answers its requests.
+"""Serves the setup page. `clusterctl web` starts this unprivileged process and answers its requests as root.
 
-Arguments: the descriptors of the connection to that process, and of the listening socket. The first line from there
-contains the certificate, the secret of the one-time link, the host's name and all names under which browsers reach it.
-This process ends with the other one.
+The arguments are two file descriptors: the connection to the root process, and the listening socket. The root process
+first sends one line with the certificate, the one-time link's secret, the host name and all names that browsers use.
+This process exits when the root process does.
 """
 
 from __future__ import annotations

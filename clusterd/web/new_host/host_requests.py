@@ -26,7 +26,7 @@ def _ip(text: str) -> str:
 
 
 def _member(text: str) -> str:
-    """Return an address or a string from `join-info` unchanged. Raises UsageError, which is a ValueError here."""
+    """Validate an address or a string from `join-info`, and return it unchanged. Raises ValueError."""
     try:
         join_info.decode(text)
     except Exception as error:
@@ -76,14 +76,14 @@ class _Change(_Strict):
 
 
 class Create(_Change):
-    """Create a cluster with this host as its first node. password: for adding nodes; "" for none."""
+    """Create a cluster with this host as its first node. password: needed to add nodes later; "" for none."""
 
     kind: Literal["create"] = "create"
     name: Annotated[str, AfterValidator(names.cluster_name)]
     password: _Secret = Field("", repr=False)
 
     def shown_words(self) -> list[str]:
-        """Return the arguments of `clusterctl` for a terminal, where it prompts for secrets."""
+        """Return the equivalent `clusterctl` arguments. Secrets are omitted, because the command prompts for them."""
         return ["create", self.name, *self._options()]
 
 
@@ -92,8 +92,8 @@ class Join(_Change):
 
     member:      the address of a member, or the string from `clusterctl join-info`.
     secret:      a join token, or the cluster's password.
-    code:        from the second factor of `admin`, for the password.
-    fingerprint: of the member's certificate. Tokens and the string contain it.
+    code:        the second-factor code of `admin`, used together with the password.
+    fingerprint: the fingerprint of the member's certificate. Join tokens and the `join-info` string include it.
     force:       join despite local guests and clock differences.
     """
 

@@ -1,4 +1,4 @@
-"""Lets one browser use the setup page: the first that sends the secret of the one-time link."""
+"""Restricts the setup page to the first browser that sends the secret of the one-time link."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class OneTimeLink:
         self._wrong = Attempts()
 
     def open(self, request: Request, secret: str, response: Response) -> None:
-        """Start the session with this response. Raises Denied."""
+        """Check the link's secret, and set the session cookie on `response`. Raises Denied."""
         address, now = address_of(request), time.monotonic()
         if self._wrong.wait(address, now):
             raise Denied("too many wrong links were opened from this address", "wait a minute")

@@ -75,7 +75,7 @@ class SetupPages:
         ]
 
     def _protect(self, show: Show) -> Show:
-        """Answer only the browser that has used the link."""
+        """Wrap a page handler so that it serves only the browser that has used the one-time link."""
 
         async def respond(request: Request) -> Response:
             if not self._link.is_open_in(request):

@@ -1,6 +1,6 @@
-"""Sends requests to the root process that has started this one (setup_requests.py).
+"""Sends requests to the root process that started this process (setup_requests.py).
 
-It handles one request at a time, so further ones wait.
+The root process handles one request at a time, so further requests wait.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Opens the setup page, which creates or joins a cluster. `clusterctl web` does this on a host without one.
+"""Opens the setup page, which creates or joins a cluster. `clusterctl web` opens it on hosts that have no cluster.
 
-The page is served by a process without privileges (__main__.py). This process keeps root's permissions and
-answers the page's requests. It listens to nobody else.
+An unprivileged process (__main__.py) serves the page. This process keeps root's permissions and accepts requests only
+from that process.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def serve_setup_page(address: str | None, on_open: Callable[[OpenPage], None], s
 
 
 def describe_new_member(request: Create | Join) -> dict[str, str]:
-    """Return what the page needs to lead its user to the cluster's own web interface. Unknown facts are "".
+    """Return what the setup page needs to send its user to the cluster's web interface. Unknown values are "".
 
     certificate: the fingerprint of this host's new certificate.
     once:        the secret of a one-time link, only for a new cluster. A cluster that was joined has its own users.
@@ -112,7 +112,7 @@ def _own_address(name: str) -> str:
 
 
 def _temporary_certificate(name: str, address: str) -> certificates.CertificatePair:
-    """Return a certificate for this host, from an authority that exists only in this function."""
+    """Return a certificate for this host, signed by a throwaway certificate authority."""
     now = dt.datetime.now(dt.UTC)
     own = [one.ip for one in interfaces.list_addresses() if one.usable]
     return certificates.create_node_certificate(

@@ -32,7 +32,7 @@ _SEND_TIMEOUT = 5.0
 
 
 class SetupRequests:
-    """Answers requests until the page ends, or nobody uses it.
+    """Answers the setup page's requests until its process exits or it has been idle for too long.
 
     channel:  connected to the page's process.
     command:  the command line that starts a worker.
@@ -55,7 +55,7 @@ class SetupRequests:
         """The request that has succeeded. No other may follow."""
 
     def serve(self) -> None:
-        """Answer requests until the page has ended, for IDLE seconds without one, or for FAREWELL after a success."""
+        """Answer requests until the page exits, is idle for IDLE seconds, or FAREWELL seconds after a success."""
         until = time.monotonic() + IDLE
         while (line := self._read_line(until)) is not None:
             was_done = self.done
@@ -64,7 +64,7 @@ class SetupRequests:
                 until = time.monotonic() + (IDLE if self.done is None else FAREWELL)
 
     def _read_line(self, until: float) -> bytes | None:
-        """Return the next request, or None if the page has ended, is too late or sends too much."""
+        """Return the next request, or None if the page has exited, `until` has passed or the request is too large."""
         while b"\n" not in self._buffer:
             self._channel.settimeout(max(0.001, until - time.monotonic()))
             try:
@@ -118,7 +118,7 @@ class SetupRequests:
             self._send({"status": status})
 
     def _forward(self, process: subprocess.Popen[bytes], request: Create | Join) -> None:
-        """Send the request to the worker, and its messages to the page. Show them too, unless it only checks."""
+        """Send the request to the worker, and relay its messages to the page. Also print them, except in a dry run."""
         assert process.stdin is not None and process.stdout is not None
         with contextlib.suppress(BrokenPipeError, ValueError):  # closed already, if this continues after Ctrl-C
             process.stdin.write(Order(request.kind, secret=request.model_dump_json()).encode())
@@ -129,7 +129,7 @@ class SetupRequests:
                 self._show(str(Line(message["kind"], message["text"])))
 
     def _send(self, answer: Mapping[str, Any]) -> None:
-        """Send an answer. If the page has ended, nobody reads it, but the command continues."""
+        """Send an answer to the page. Ignore a failure, so that the command continues even if the page has exited."""
         self._channel.settimeout(_SEND_TIMEOUT)
         try:
             self._channel.sendall(json.dumps(answer).encode() + b"\n")

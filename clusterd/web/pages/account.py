@@ -26,7 +26,7 @@ class AccountPage:
         self._service = service
 
     async def load(self, request: Request, _: AsyncClient, status: Status) -> Mapping[str, Any] | Response:
-        """Show the state, or make the submitted change. A new key is stored only in the form until it is confirmed."""
+        """Show the second factor's state, or apply the submitted form. Only the form holds a key until confirmed."""
         ticket = request.cookies.get(COOKIE, "")[:MAX_SECRET]
         session, key, error = await self._service.renew_session(ticket), "", None
         if request.method == "POST":

@@ -21,7 +21,7 @@ from clusterd.web.requests import address_of, read_form, while_connected
 
 
 async def caller_of(request: Request, cluster: AsyncClient) -> Caller:
-    """Return the user of a request, for whom a command can run."""
+    """Return the request's user as a Caller, on whose behalf commands can run."""
     return Caller((await cluster.connect()).user, credential_of(request), address_of(request))
 
 
@@ -107,7 +107,7 @@ class ChangePages:
         return await self._measurements.read([choice.targets for choice in choices if choice.targets])
 
     def show_last_command(self, request: Request) -> Response | None:
-        """Show a command to the browser that has started it, although its session has ended, maybe by this command."""
+        """Show a command to the browser that started it, even though the command may have ended that session."""
         command = self._commands.find_last(request.path_params["id"], request.cookies.get(COOKIE, ""))
         if command is None or "x-parts" in request.headers:  # an open page loads itself again
             return None

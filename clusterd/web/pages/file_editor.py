@@ -1,7 +1,7 @@
-"""Creates and changes files: as text, or by sending a file from the user's computer.
+"""Creates and changes files, either in a text editor or by upload.
 
-Address of the page: `/files/PATH?edit=REVISION` for the version that the user has seen, or `/files/DIRECTORY?new`. If
-the file cannot be saved, for whatever reason, the page shows the reason together with everything that was typed.
+The URL is `/files/PATH?edit=REVISION`, with the revision that the user has seen, or `/files/DIRECTORY?new`. If the file
+cannot be saved, the page shows the reason and keeps everything that the user typed.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class FileEditor:
         return _form(request, attempt.draft, upload.fields.get("ending", ""), attempt)
 
     async def keep(self, request: Request, error: ClientError) -> Mapping[str, Any]:
-        """Return the variables for a form that never reached the daemon, for example because the session has ended."""
+        """Return the variables to redisplay a form that never reached the daemon, such as after the session ended."""
         if not hasattr(request.state, "upload"):
             request.state.upload = await read_upload(request, _SMALL_FORM)
         upload: Upload | None = request.state.upload
@@ -90,7 +90,7 @@ async def _revision_of(cluster: AsyncClient, path: str) -> int:
 
 
 def _draft_of(request: Request, upload: Upload) -> tuple[Draft, ClientError | None]:
-    """Return the user's version of the file, and the reason why its name is not possible."""
+    """Return the user's version of the file, and an error if the file name is invalid (otherwise None)."""
     fields, new = upload.fields, "new" in request.query_params
     path = tree_path(request)
     problem: ClientError | None = None
@@ -115,7 +115,7 @@ def _draft_of(request: Request, upload: Upload) -> tuple[Draft, ClientError | No
 
 
 def _content_of(fields: Mapping[str, str]) -> bytes:
-    """Return the typed text, or the chosen file of an earlier attempt."""
+    """Return the typed text, or the uploaded file that the form has kept from an earlier attempt."""
     if "data" not in fields:
         return data_of(fields.get("text", ""), fields.get("ending", ""))
     try:

@@ -19,7 +19,7 @@ _CHANGES = 1000
 
 
 class FileVersions:
-    """Answers requests for the page. commands: runs the comparison in a process of its own, because it can be slow."""
+    """Serves the comparison page. commands: runs the comparison in a separate process, because it can be slow."""
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
@@ -44,7 +44,7 @@ class FileVersions:
 
 
 async def _refuse_private_past(cluster: AsyncClient, path: str, since: int) -> None:
-    """Raise Denied if the file was private at a revision. It may have been moved since."""
+    """Raise Denied if the file was private at revision `since`. It may have been moved to a public path later."""
     if (await cluster.stat(path))["type"] != "file":
         raise UsageError(f"{path} is a directory", "compare its files one by one")
     for change in (await cluster.history(path, _CHANGES))["changes"]:

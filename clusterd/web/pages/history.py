@@ -20,7 +20,7 @@ SHOWN = 200
 
 
 async def load(request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any]:
-    """Return the entries that the form selects. Fields with invalid values are shown as such, or ignored."""
+    """Return the log entries that match the filter form. Invalid filter values are flagged or ignored."""
     query = request.query_params
     names = [node["name"] for node in status["nodes"]]
     node = query.get("node") if query.get("node") in names else None

@@ -51,7 +51,7 @@ class LoginPage:
         return await self._form(request, query.get("once", "")[:MAX_REPEATED], query.get("next", "/"))
 
     async def log_in(self, request: Request) -> Response:
-        """Check a submitted form. Links are used only by a form, because programs may follow links to preview them."""
+        """Check a submitted login form. One-time links also need a form, because link previews would use them up."""
         fields: Mapping[str, str] = {}
         try:
             fields = await read_form(request)
@@ -66,9 +66,9 @@ class LoginPage:
         return response
 
     async def log_out(self, request: Request) -> Response:
-        """End the session on all nodes. If this fails, delete at least the browser's ticket, and say so.
+        """End the session on all nodes. If that fails, still delete the browser's ticket, and show the error.
 
-        Without its session, a running command could not finish its change. So the command gets LAST_SECONDS for it.
+        A running command needs its session to finish, so the session stays valid for up to LAST_SECONDS.
         """
         response: Response = RedirectResponse("/login", 303)
         ticket = request.cookies.get(COOKIE, "")
@@ -103,6 +103,6 @@ class LoginPage:
 
 
 def local_path(path: str) -> str:
-    """Return the path if it is one of our pages, else that of the first page. `//host` would be another website."""
+    """Return `path` if it is on this website, otherwise "/". A path such as `//host` would lead to another website."""
     is_ours = path.startswith("/") and not path.startswith(("//", "/\\"))
     return path if is_ours and len(path) <= MAX_REPEATED else "/"

@@ -1,4 +1,4 @@
-"""The links: which paths are down or slow, nodes against nodes, and the details of this node's links."""
+"""The network page: paths that are down or slow, a node-by-node matrix, and the details of this node's links."""
 
 from __future__ import annotations
 

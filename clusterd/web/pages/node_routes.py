@@ -34,5 +34,5 @@ def routes(callers: Callers, service: AsyncClient, commands: Commands) -> list[B
 
 
 def _show_nodes(_: Request) -> Response:
-    """Answer browsers that return with a GET request after a login that has interrupted a form."""
+    """Redirect to the node list. Browsers send this GET request after a login has interrupted a form submission."""
     return RedirectResponse("/nodes", 303)

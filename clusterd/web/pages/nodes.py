@@ -1,4 +1,4 @@
-"""The list of nodes, and a page for each node: its state since when, its load, and what happens if it is off."""
+"""The node list, and a page for each node: its state and last state change, its load, and the effect of losing it."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def _guests_of(cluster: AsyncClient, name: str) -> dict[str, list[int]] | 
 
 
 def _find_elsewhere(request: Request, status: Status, shown: int) -> str:
-    """Return the address of this page on the shown node, or on another online node if the page comes from that node.
+    """Return this page's URL on another online node, preferably on the node `shown`.
 
     Return "" if there is none.
     """
@@ -71,7 +71,7 @@ def _find_elsewhere(request: Request, status: Status, shown: int) -> str:
 async def _describe(
     cluster: AsyncClient, status: Status, nodes: list[Node], versions: Mapping[str, RunningVersion]
 ) -> list[dict[str, Any]]:
-    """Return the variables of each node. versions: those that are already known."""
+    """Return the template variables for each node. versions: node name -> software version, where already known."""
     survives = predict_losses(status)
     lines = (await cluster.metrics(NODE_KEY))["metrics"]
     samples = {line["node"]: NodeSample.parse(line["text"]) for line in lines}

@@ -1,4 +1,4 @@
-"""The settings of the cluster in words, its users and API tokens, and its secrets and certificates."""
+"""The options page: the cluster's settings with explanations, and its users, API tokens, secrets and certificates."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def _read_settings(cluster: AsyncClient, status: Status) -> tuple[SettingV
 
 
 async def _read_certificates(cluster: AsyncClient, status: Status) -> list[tuple[str, float | None]]:
-    """Return the owner of each certificate and the Unix time of its end, None if there is no valid one."""
+    """Return each certificate's owner and expiry as Unix time. The expiry is None if there is no valid certificate."""
     paths = {"The cluster's authority": AUTHORITY}
     paths |= {node["name"]: certificate_path(node["name"]) for node in status["nodes"]}
     paths |= {f"{name} (own certificate)": own_certificate_path(name) for name in await find_own(cluster, status)}

@@ -1,4 +1,4 @@
-"""Hides the outcome of a change on trial from a user who has closed it, or has started the next change."""
+"""Hides the notice about a configuration change's outcome once the user dismisses it or starts another change."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def close(request: Request) -> Response:
 
 
 def hide_last(response: Response, status: Status) -> None:
-    """Hide the outcome that the cluster has at present. That of a later change will be shown."""
+    """Hide the outcome of the latest configuration change. The outcomes of later changes are still shown."""
     if last := status["cluster"].get("last_trial"):
         _hide(response, str(last["time"]))
 

@@ -1,4 +1,4 @@
-"""The first page: may the cluster act, what may fail next, and what needs attention."""
+"""The start page: whether the cluster has quorum, which failures it can tolerate, and what needs attention."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The quarantined files of this node: those that a merge or a join has replaced, with their content and a way back.
+"""The page that shows and restores this node's quarantined files, which a merge or a join has replaced.
 
 The button *Restore* sends the old content to the page that saves files (file_editor.py). It never overwrites a change
 that the user has not seen.

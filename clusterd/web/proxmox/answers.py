@@ -1,4 +1,4 @@
-"""Describes the cluster in the words of Proxmox VE's API, for programs that monitor Proxmox VE.
+"""Describes the cluster in the format of Proxmox VE's API, for programs that monitor Proxmox VE.
 
 Source: pve-manager, PVE/API2/Cluster.pm and PVE/API2Tools.pm. The usage of guests is known only if a program such as
 clusterd-guests or pvestatd reports it. Otherwise their status is `unknown`.

@@ -71,7 +71,7 @@ def receive_opening(browser: socket.socket) -> Opening:
 
 
 def record_start(path: str, opening: Opening) -> str:
-    """Write to the cluster log that a user opens a terminal, and return the user's account.
+    """Record in the cluster log that a user is opening a terminal, and return the user's account name.
 
     Raises Denied if terminals are off or the user is not an administrator, and other ClientErrors.
     """

@@ -1,7 +1,7 @@
-"""Limits the output of a terminal, so that no program can fill buffers or use a processor by writing without end.
+"""Limits a terminal's output, so that a program that writes endlessly cannot fill buffers or saturate a processor.
 
-A program whose output is not read has to wait. At most WINDOW bytes are on their way to the browser, so Ctrl+C has an
-effect at once, even if the connection is slow.
+A program blocks while its output is not being read. At most WINDOW bytes are in flight to the browser, so Ctrl+C takes
+effect immediately, even on a slow connection.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class OutputFlow:
         self._paid_until = 0.0  # when the bytes sent so far would have been sent at RATE
 
     def delay(self, now: float) -> float | None:
-        """Return the seconds until more may be sent, or None if the browser must first show what it has."""
+        """Return the seconds until more output may be sent, or None until the browser acknowledges earlier output."""
         if self._sent - self._shown >= WINDOW:
             return None
         return max(0.0, self._paid_until - BURST / RATE - now)
@@ -33,5 +33,5 @@ class OutputFlow:
         self._paid_until = max(self._paid_until, now) + count / RATE
 
     def on_shown(self, total: int) -> None:
-        """total: the number of bytes that the browser has shown since the start."""
+        """Record the browser's acknowledgment. total: the number of bytes that it has displayed since the start."""
         self._shown = min(max(self._shown, total), self._sent)

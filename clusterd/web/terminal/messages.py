@@ -14,7 +14,7 @@ MAX_ROWS, MAX_COLUMNS = 500, 1000
 
 
 class InvalidMessage(Exception):  # noqa: N818  errors have no suffix here
-    """Raised for input that no web service or browser of ours sends."""
+    """Raised for input that neither our web service nor our browser script would send."""
 
 
 class Opening(NamedTuple):

@@ -138,9 +138,10 @@ async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
 
 
 class _NodeConnection(ClientConnection):
-    """A connection that checks the node's name in the certificate before it sends its request.
+    """A connection that checks the node's name in the certificate before sending the request.
 
-    TLS itself would also send the name, and the node might answer that with its own certificate.
+    The built-in host name check would send the name (SNI). The node might then present its custom certificate instead
+    of the one from the cluster's authority.
     """
 
     async def handshake(self, *args: Any, **kwargs: Any) -> None:

@@ -131,7 +131,7 @@ class Session:
             self._flow.on_sent(len(data), now)
 
     def _pass_rest(self) -> None:
-        """Send what the program has written before its end."""
+        """Send the remaining output of the program, which has exited."""
         left = MAX_KEYS
         while left > 0 and (data := self._read()):
             self._browser.sendall(data)

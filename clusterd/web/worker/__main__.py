@@ -1,4 +1,4 @@
-"""Runs the order on standard input (messages.py)."""
+"""Reads a worker request (an Order, see messages.py) from standard input and runs it."""
 
 from clusterd.web.worker.job import run_order
 from clusterd.web.worker.workflows import WORKFLOWS

@@ -1,4 +1,4 @@
-"""Runs one order: checks its values, connects to the daemon, and reports to the page."""
+"""Runs one request in a worker process: checks its values, connects to the daemon, and reports to the page."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ _INTERRUPTED = 130
 
 
 class Job:
-    """An order in progress. It is also the Report of its workflow.
+    """A worker request (Order) in progress. It also serves as the Report that receives the workflow's progress.
 
-    status: the exit status if the workflow returns.
+    status: the exit status to use if the workflow returns normally.
     """
 
     def __init__(self, order: Order) -> None:
@@ -81,7 +81,7 @@ class Job:
         return secret
 
     def read_new_password(self, names: Collection[str]) -> str:
-        """Return the secret, or "". Raises UsageError if it is weak. names: these count as common words."""
+        """Return the new password, or "". Raises UsageError if it is weak. names: words to treat as easy to guess."""
         from clusterd.auth.password import find_weakness
 
         if (secret := self.read_secret()) and (weakness := find_weakness(secret, names)):
@@ -89,7 +89,7 @@ class Job:
         return secret
 
     def confirm(self, question: str) -> None:
-        """Accept a workflow's question. The user has answered it with the dialog's button."""
+        """Do nothing, because the user has already confirmed by pressing the dialog's button."""
 
     # -- reports ---------------------------------------------------------------------------------------------
 

@@ -1,7 +1,7 @@
 """Defines the messages between a page and its worker. Each is one line of JSON.
 
 The worker reads one Order from standard input, so no secret appears in its arguments. It writes any number of lines
-{"kind", "text"} to standard output, then {"result"} or {"error"}. Its exit status is that of the same command.
+{"kind", "text"} to standard output, then {"result"} or {"error"}. It exits as the equivalent command would.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ _MARKS = {"ok": "ok  ", "warning": "!!  "}
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """The work for one worker.
+    """A request to a worker process to run one workflow.
 
-    workflow:     the words of the command that does the same, such as `link add`.
+    workflow:     the name of the equivalent command, such as `link add`.
     values:       the command's arguments and options by name, such as `NODE` and `--priority`. They are unchecked.
     secret:       a password or a token.
     operation_id: makes it safe to repeat a change whose outcome is unknown.
-    words:        the whole command line, if the worker's table lacks the workflow (clusterd/cli/for_pages.py).
+    words:        the whole command line, used if the workflow is not in WORKFLOWS (clusterd/cli/for_pages.py).
     """
 
     workflow: str
@@ -39,7 +39,7 @@ class Order:
 
 
 class Line(NamedTuple):
-    """A line of progress. kind: ok for a step, warning, error, plain, or added and removed in a diff."""
+    """A line of progress. kind: `ok` for a completed step, `warning`, `error`, `plain`, `added` or `removed`."""
 
     kind: str
     text: str

@@ -1,4 +1,4 @@
-"""Creates or joins a cluster for the setup page. The order's secret is the whole request, which root has checked."""
+"""Creates or joins a cluster for the setup page. `Order.secret` holds the whole request, already validated by root."""
 
 from __future__ import annotations
 

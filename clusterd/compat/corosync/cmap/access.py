@@ -4,7 +4,7 @@ Root and its group are always admitted. Others need one of these:
 - A section `uidgid` in corosync.conf, or in a file in the directory `uidgid.d`.
 - A key that another program has set. Pacemaker admits its own daemons in this way.
 
-The files and the keys are root's decisions on this host. They give more rights than corosync.conf
+Root controls the files and the keys on this host, so they grant more rights than a section in corosync.conf
 (docs/reference/security.md).
 """
 

@@ -26,9 +26,9 @@ Notify = Callable[[int, str, Value | None, Value | None], None]
 
 @dataclass(slots=True, eq=False)
 class Tracker:
-    """Someone who is notified of changes.
+    """A subscription to changes of keys.
 
-    key:   the key or, with PREFIX in `flags`, the start of the keys.
+    key:   the key to track, or a key prefix if `flags` contains PREFIX.
     flags: DELETE, MODIFY, ADD and PREFIX.
     """
 
@@ -89,7 +89,7 @@ class Keys:
             self._notify(DELETE, key, None, old)
 
     def replace(self, prefixes: Iterable[str], values: Mapping[str, Value]) -> None:
-        """Replace all keys with these prefixes: first delete those that are not in `values`, then set the others."""
+        """Replace all keys with these prefixes: delete the keys that are not in `values`, then set all of `values`."""
         for prefix in prefixes:
             for key in self.with_prefix(prefix):
                 if key not in values:

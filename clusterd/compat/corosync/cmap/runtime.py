@@ -1,6 +1,6 @@
 """Returns the keys that describe the running node: timing, services, members and votes.
 
-Corosync has more of them. Those missing here describe parts that clusterd does not have.
+Corosync has further runtime keys, which describe components that clusterd does not have.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def service_keys() -> dict[str, Value]:
 
 
 def setting_keys(config: TransportConfig) -> dict[str, Value]:
-    """Return the times that are in use, in milliseconds."""
+    """Return the keys for the active timeouts and intervals, in milliseconds."""
     totem = config.totem
     times = {
         "token": totem.token,
@@ -45,9 +45,9 @@ def setting_keys(config: TransportConfig) -> dict[str, Value]:
 
 
 def vote_keys(me: NodeId, status: QuorumStatus, two_node: bool, waits_for_all: bool) -> dict[str, Value]:
-    """Return what votequorum reports about the present nodes.
+    """Return the `runtime.votequorum.*` keys for the current members.
 
-    two_node, waits_for_all: the options of the same names.
+    two_node, waits_for_all: the quorum options two_node and wait_for_all.
     """
     members = status.verdict.members or (me,)
     keys = {
@@ -71,9 +71,9 @@ class MemberKeys:
         self._present: set[NodeId] = set()
 
     def on_ring_active(self, change: ConfigurationChange, resolve: Resolve, version: int) -> None:
-        """Report who has joined and left.
+        """Update the keys of the nodes that have joined or left.
 
-        A node that restarted while the others kept running leaves first, and then joins again.
+        A node that restarted while the others kept running is reported as leaving and then joining again.
         version: the active config_version.
         """
         before, after = self._present, set(change.members)

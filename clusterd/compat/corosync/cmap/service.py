@@ -64,7 +64,7 @@ class Cmap:
             self._update_votes()
 
     def _on_config(self, config: ClusterConfig) -> None:
-        """Replace the keys. As in corosync, programs can track `config.*` to read the others after a reload."""
+        """Replace the configuration keys. As in corosync, the `config.*` keys signal a reload's start and end."""
         keys = self.settings.keys
         for name in _RELOADS:
             keys.set(name, u8(1))

@@ -35,7 +35,7 @@ _SET_MAP = 10  # the id of the response to request 9
 
 
 class Map(Protocol):
-    """A map that programs can select. Methods that change it return CsError.OK, or why they have changed nothing."""
+    """A key-value map that programs can select. Methods that modify it return CsError.OK, or an error if they fail."""
 
     keys: Keys
 

@@ -1,6 +1,6 @@
-"""The map that programs see by default: the configuration, the state of the node, and their own keys.
+"""The default cmap map: the configuration, the state of the node, and the keys that programs have set.
 
-Programs may set keys that do not belong to clusterd. These exist only on this node, and only until clusterd restarts.
+Programs may set keys that clusterd does not own. Such keys exist only on this node, and only until clusterd restarts.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Settings:
         return CsError.OK
 
     def _refuse(self, key: str, program: str) -> CsError:
-        """Refuse a change. Explain it in the log once if `clusterctl config set` can make it."""
+        """Refuse to change a read-only key. For a configuration key, log once how to change it instead."""
         if (
             is_configured(key)
             and is_valid_name(key)

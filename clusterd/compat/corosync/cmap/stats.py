@@ -135,7 +135,7 @@ class Statistics:
         return CsError.ACCESS
 
     def track(self, tracker: Tracker) -> CsError:
-        """Add a tracker. Those of a prefix are only notified of added and deleted keys."""
+        """Add a tracker. A prefix tracker is notified only of added and deleted keys."""
         if tracker.flags & PREFIX:
             if not (tracker.flags & ADD and tracker.flags & DELETE):
                 return CsError.NOT_SUPPORTED
@@ -146,7 +146,7 @@ class Statistics:
         return CsError.OK
 
     def _check(self) -> None:
-        """Notify the trackers of changes, as long as there are any."""
+        """Notify the trackers of changes. Stop the periodic check if no trackers remain."""
         if self.keys.tracked:
             self.refresh()
         else:

@@ -77,7 +77,7 @@ def u64(value: int) -> Value:
 
 
 def string(text: str) -> Value:
-    """Return a string. It is cut off at the maximum size."""
+    """Return a string value, truncated to the maximum size."""
     return Value(Kind.STRING, text.encode("utf-8", "replace")[: MAX_VALUE - 1] + b"\0")
 
 
