@@ -55,7 +55,7 @@ class QuorumReport:
     # -- as data ---------------------------------------------------------------------------------------------
 
     def answer(self) -> dict[str, Any]:
-        """Return the answer for `--json`. Without quorum, quorate_without is null and pairs is empty."""
+        """Return the answer for `--json`. Without quorum, `quorate_without` is null and `pairs` is empty."""
         members, quorate = self.outlook.members, self.verdict["quorate"]
         nodes = [
             {

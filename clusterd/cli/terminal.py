@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class Terminal:
-    """Provides a command with the global options, its daemon connection and its output.
+    """The context of a running command: the global options, the connection to the daemon, and the output.
 
     It is also a Report (admin/report.py): pass it to a workflow, and it prints the steps unless --json was given.
 

@@ -32,7 +32,7 @@ def cluster_state(status: Status, options: QuorumOptions) -> ClusterState:
 
 
 class VerdictSummary:
-    """Builds the quorum summary of `status`. Caches which nodes must return until the votes or options change."""
+    """Builds the quorum summary of `status`. Caches the nodes that quorum lacks, for the same votes and options."""
 
     def __init__(self) -> None:
         self._known: tuple[object, str] = (None, "")

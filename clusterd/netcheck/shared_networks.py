@@ -15,9 +15,9 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class SharedNetwork:
-    """A network that at least one node has.
+    """An IP network in which at least one node has an address.
 
-    nodes: node name -> its addresses in this network, for all nodes of the cluster.
+    nodes: node name -> its addresses in this network. Every node of the cluster has an entry.
     """
 
     network: Network

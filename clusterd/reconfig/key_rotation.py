@@ -90,7 +90,7 @@ class KeyRotation:
             self._try_at = now + AFTER_REMOVAL
 
     def on_key_outside(self, generation: int, now: float) -> None:
-        """Handle a report that a removed node may hold this key generation. Impossibly high numbers are ignored."""
+        """Handle a report that a removed node may hold this key generation. Ignore a generation far in the future."""
         if generation > self._security.current_key.generation + MAX_GENERATION_JUMP:
             return
         self._reported = max(self._reported, generation)

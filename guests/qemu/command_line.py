@@ -31,8 +31,8 @@ class Descriptors(NamedTuple):
     """The file descriptors that QEMU inherits.
 
     sockets: listening Unix sockets, by name: monitor, power, agent, serial0 ...
-    images:  by the disk's key, which is also the name of its block node.
-    taps:    by the card's key.
+    images:  disk images, by configuration key, such as scsi0. The key also names the block node.
+    taps:    TAP devices, by the configuration key of their network card, such as net0.
     console: receives the output of the first serial port; None without one.
     lifeline: see Launch.
     """

@@ -35,7 +35,7 @@ class Progress:
 
 
 def read(paths: NodePaths) -> Progress | None:
-    """Return the record, or None if this host has never changed its stack. Raises Failed and OSError."""
+    """Return the stored progress of the import, or None if none was ever begun. Raises Failed and OSError."""
     path = paths.state / NAME
     with paths.owner_rights():
         raw = spare_files.read_intact(path, spare_files.is_json)

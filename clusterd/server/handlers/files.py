@@ -69,7 +69,7 @@ class LocalFiles:
         self._changes = ConfigFileWrites(context, self.proposals, self.barriers.confirm)
 
     def _propose(self, operation: Operation) -> None:
-        """Pass an operation to the node. If other operations are pending, batch those that arrive together."""
+        """Pass an operation to the node. While earlier operations are pending, new ones are sent in batches."""
         if self._node.replica.has_pending:
             self._driver.call_core_in_batch(self._node.propose, operation)
         else:
