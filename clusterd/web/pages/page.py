@@ -88,8 +88,11 @@ class Page:
         if self._keep is not None and request.method == "POST":
             with contextlib.suppress(ClientError):  # the form is not valid
                 return render(request, self._template, {**frame, **await self._keep(request, error)}, code)
-        if isinstance(error, Denied) and not user:
-            return (self._logged_out and self._logged_out(request)) or _log_in_first(request, error)
+        if isinstance(error, Denied):
+            if self._logged_out and (last := self._logged_out(request)):  # the session may also end during the request
+                return last
+            if not user:
+                return _log_in_first(request, error)
         return render(request, "error.html", {**frame, "error": error}, code)
 
     async def _renew_session(self, request: Request, response: Response) -> None:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import nullcontext
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
-from clusterd.client import Client
+from clusterd.client import Client, Denied
 from clusterd.web.app import make_app
 from clusterd.web.callers import COOKIE
+from clusterd.web.pages.page import Page
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import ORIGIN, Browser, FakeUsers
 from tests.clusterd.web.invented import InventedCluster, served
@@ -284,3 +288,12 @@ def test_connections_of_users_are_replaced_last(node: ServedNode):
     assert Browser(node.path, on_admitted=admitted.append).get("/").status_code == 200
     assert Browser(node.path, user="stranger", on_admitted=admitted.append).get("/").status_code == 303
     assert admitted == ["10.0.0.9"]
+
+
+async def test_a_session_that_ends_while_a_page_loads_gets_the_page_for_ended_sessions():
+    """A command can end its own session just after the daemon has identified the user."""
+    last = PlainTextResponse("the last command")
+    cluster = SimpleNamespace(connect=AsyncMock(), status=AsyncMock(side_effect=Denied("no longer valid")))
+    callers = SimpleNamespace(client_for=lambda _: nullcontext(cluster))
+    page = Page(callers, cluster, "command.html", AsyncMock(), logged_out=lambda _: last)
+    assert await page.show(Request({"type": "http", "method": "GET", "headers": []})) is last
