@@ -105,7 +105,7 @@ class Links:
         self.reconfigure(config, resolve, now)
 
     def start(self, now: float) -> None:
-        """Schedule the first pings for now, regardless of when this object was created."""
+        """Make the first pings due immediately, regardless of when this object was created."""
         self.deadline = now
 
     # ---- input

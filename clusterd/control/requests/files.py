@@ -128,7 +128,7 @@ class Part(PathRequest):
     """One change in a transaction.
 
     revision: the revision that the entry must have; 0 if it must not exist; None for any. Ignored for mkdir.
-    mtime:    the entry's new modification time in nanoseconds since 1970; None for now.
+    mtime:    the entry's new modification time in nanoseconds since 1970; None for the current time.
 
     Other fields, by `op`:
     put:      data.
