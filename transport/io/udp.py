@@ -154,11 +154,12 @@ class UdpSockets:
         self._epoll.close()
 
     def _bind_all(self) -> None:
-        self._retry = None
+        if self._retry is not None:
+            self._retry.cancel()
         for entry in self._links.values():
             if entry.sock is None:
                 self._open(entry)
-        if self._retry is None and not self._closed and any(e.sock is None for e in self._links.values()):
+        if not self._closed and any(e.sock is None for e in self._links.values()):
             self._retry = self._loop.call_later(_RETRY, self._bind_all)
 
     def _open(self, entry: _Link) -> None:

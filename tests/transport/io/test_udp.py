@@ -6,6 +6,7 @@ import asyncio
 import errno
 import socket
 from collections.abc import Callable, Iterator
+from unittest.mock import Mock
 
 import pytest
 import uvloop
@@ -261,6 +262,18 @@ def test_a_link_that_could_not_be_bound_works_at_another_address(world: World) -
         b.sockets.reconfigure({**first, 1: ("127.99.1.2", free_port("127.99.1.2"))})
         world.until(lambda: len(b.troubles) == 2)
     assert [trouble.kind for trouble in b.troubles] == ["unbound", "bound"]
+
+
+def test_a_link_that_cannot_be_bound_has_one_timer_after_any_number_of_changes() -> None:
+    loop = Mock()
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
+        taken.bind(("127.99.1.2", 0))
+        end = End(loop, {0: taken.getsockname()})
+        end.sockets.reconfigure(end.addresses)
+        end.sockets.reconfigure(end.addresses)
+        running = loop.call_later.call_count - loop.call_later.return_value.cancel.call_count
+        end.sockets.close()
+    assert running == 1
 
 
 def test_reconfigure_moves_one_link_and_leaves_the_others(world: World) -> None:
