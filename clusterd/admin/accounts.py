@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import NotRequired, TypedDict
 
+from clusterd.admin.report import Changes
 from clusterd.auth import audit, totp, web_users
 from clusterd.auth.credentials import Role
 from clusterd.auth.password import matches
@@ -15,6 +16,43 @@ from clusterd.client import Client, Conflict, NotFound, UsageError
 from clusterd.paths import API_TOKENS, WEB_USERS
 
 _CHANGE_ADMIN = "run `clusterctl password` to change it"
+
+
+class UserChange(Changes):
+    """The result of changing a user."""
+
+    user: str
+    role: NotRequired[Role]
+    totp: NotRequired[bool]
+
+
+class User(TypedDict):
+    """A user of the web interface. totp: True if the user has a second factor."""
+
+    name: str
+    role: Role | None
+    totp: bool
+
+
+class NewToken(TypedDict):
+    """A new API token. expires: Unix time, or None for no limit. token: None in a dry run."""
+
+    name: str
+    role: Role
+    expires: float | None
+    token: str | None
+    dry_run: bool
+
+
+class Token(TypedDict):
+    """A stored API token. by: its creator. created, expires: Unix times."""
+
+    name: str
+    role: Role
+    by: str
+    created: float
+    expires: float | None
+    expired: bool
 
 
 def parse_name(text: str) -> str:
@@ -36,9 +74,7 @@ def parse_lifetime(text: str) -> float:
 # --- users -----------------------------------------------------------------------------------------------------------
 
 
-def add_user(
-    client: Client, name: str, role: Role, read_password: Callable[[], str], *, dry_run: bool
-) -> dict[str, Any]:
+def add_user(client: Client, name: str, role: Role, read_password: Callable[[], str], *, dry_run: bool) -> UserChange:
     """Add a user. Raises Conflict if the user exists with another role or password.
 
     read_password: returns a password that is strong enough. A dry run does not call it.
@@ -57,20 +93,18 @@ def add_user(
     return {"user": name, "role": role, "changed": changed}
 
 
-def list_users(client: Client) -> dict[str, Any]:
+def list_users(client: Client) -> list[User]:
     """Return all users, `admin` first. The role is None if a record is damaged."""
     found, own = _read_all(client, WEB_USERS), b""
     with contextlib.suppress(NotFound):
         own = client.cat(user_path(ADMIN))["data"]
-    return {
-        "users": [
-            {"name": name, "role": user_role(name, file), "totp": totp.read_factor(file) is not None}
-            for name, file in [(ADMIN, own), *sorted(found.items())]
-        ]
-    }
+    return [
+        {"name": name, "role": user_role(name, file), "totp": totp.read_factor(file) is not None}
+        for name, file in [(ADMIN, own), *sorted(found.items())]
+    ]
 
 
-def set_password(client: Client, name: str, read_password: Callable[[], str], *, dry_run: bool) -> dict[str, Any]:
+def set_password(client: Client, name: str, read_password: Callable[[], str], *, dry_run: bool) -> UserChange:
     """Change a user's password, and keep the second factor. Raises NotFound. read_password: see `add_user`."""
     if name == ADMIN:
         raise UsageError("the password of `admin` is the cluster's password", _CHANGE_ADMIN)
@@ -81,7 +115,7 @@ def set_password(client: Client, name: str, read_password: Callable[[], str], *,
     return {"user": name, "changed": [f"the password of {name} {_was(dry_run)} changed"]}
 
 
-def remove_user(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+def remove_user(client: Client, name: str, *, dry_run: bool) -> Changes:
     """Remove a user. Do nothing if the user does not exist."""
     if name == ADMIN:
         hint = "remove the cluster's password with `clusterctl password`"
@@ -91,7 +125,7 @@ def remove_user(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
 
 def enable_totp(
     client: Client, name: str, verify: Callable[[totp.Factor, str], totp.Factor], *, dry_run: bool
-) -> dict[str, Any]:
+) -> UserChange:
     """Give a user a TOTP second factor, unless the user already has one. Raises NotFound.
 
     verify: shows the new factor and its URI, checks a code from the authenticator app, and returns the factor with that
@@ -110,7 +144,7 @@ def enable_totp(
     return {"user": name, "totp": True, "changed": changed, "dry_run": dry_run}
 
 
-def reset_totp(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+def reset_totp(client: Client, name: str, *, dry_run: bool) -> UserChange:
     """Remove a user's second factor, if there is one. Raises NotFound."""
     file, revision = _read_user(client, name)
     changed = [f"the second factor of {name} {_was(dry_run)} removed"] * (totp.read_factor(file) is not None)
@@ -139,7 +173,7 @@ def _read_user(client: Client, name: str) -> tuple[bytes, int]:
 # --- API tokens ------------------------------------------------------------------------------------------------------
 
 
-def create_token(client: Client, name: str, role: Role, lifetime: float, *, dry_run: bool) -> dict[str, Any]:
+def create_token(client: Client, name: str, role: Role, lifetime: float, *, dry_run: bool) -> NewToken:
     """Create a token. Only the result contains its secret. Raises Conflict. lifetime: seconds, or 0 for no limit."""
     now, secret = time.time(), web_users.new_secret()
     expires = now + lifetime if lifetime else None
@@ -149,17 +183,18 @@ def create_token(client: Client, name: str, role: Role, lifetime: float, *, dry_
     return {"name": name, "role": role, "expires": expires, "token": token, "dry_run": dry_run}
 
 
-def list_tokens(client: Client) -> dict[str, Any]:
+def list_tokens(client: Client) -> list[Token]:
     """Return all tokens whose records can be read, without their digests."""
-    now, tokens = time.time(), list[dict[str, Any]]()
+    now, tokens = time.time(), list[Token]()
     for name, file in sorted(_read_all(client, API_TOKENS).items()):
         if (token := ApiToken.read(file)) is not None:
-            fields = {key: value for key, value in token._asdict().items() if key != "digest"}
-            tokens.append({"name": name, **fields, "expired": token.expires is not None and token.expires <= now})
-    return {"tokens": tokens}
+            _, role, by, created, expires = token
+            expired = expires is not None and expires <= now
+            tokens.append(Token(name=name, role=role, by=by, created=created, expires=expires, expired=expired))
+    return tokens
 
 
-def remove_token(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+def remove_token(client: Client, name: str, *, dry_run: bool) -> Changes:
     """Remove an API token. Do nothing if the token does not exist."""
     return _remove(client, token_path(name), f"API token {name}", dry_run)
 
@@ -193,7 +228,7 @@ def _create(client: Client, path: str, data: bytes, what: str, dry_run: bool) ->
         raise exists from None
 
 
-def _remove(client: Client, path: str, what: str, dry_run: bool) -> dict[str, Any]:
+def _remove(client: Client, path: str, what: str, dry_run: bool) -> Changes:
     try:
         client.stat(path)
         if not dry_run:

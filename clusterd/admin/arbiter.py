@@ -4,23 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NamedTuple
 
 from clusterd.admin import corosync_arbiter, corosync_certificates, quorum_device
 from clusterd.admin.active_config import load_active_config
+from clusterd.admin.corosync_arbiter import ArbiterSetup
 from clusterd.admin.quorum_device import Arbiter
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.report import Changes, Outcome, Recorder, Report
 from clusterd.client import Client
 from clusterd.config.schema import ClusterConfig
 from clusterd.jobs import arbiter_key
 from quorum.device.credentials import DeviceCredentials
 
 
-class Outcome(NamedTuple):
-    """The result of a workflow, and a summary of it for people."""
+class ArbiterRemoval(Changes):
+    """The result of removing an arbiter. removed: False in a dry run, or if there was none."""
 
-    result: dict[str, Any]
-    summary: str
+    removed: bool
 
 
 def set_up_arbiter(
@@ -32,7 +31,7 @@ def set_up_arbiter(
     corosync_files: Sequence[str] | None = None,
     dry_run: bool,
     report: Report,
-) -> Outcome:
+) -> Outcome[ArbiterSetup]:
     """Set up an arbiter for the cluster, or complete an interrupted setup. If a step fails, all steps are rolled back.
 
     read_token:     returns the arbiter's token. It is called only if the cluster is not enrolled with the arbiter.
@@ -44,8 +43,7 @@ def set_up_arbiter(
     client.connect().check_change({})
     steps, status = Recorder(report), client.status()
     config = load_active_config(client, status["node"]["id"])
-    result: dict[str, Any] = {"dry_run": dry_run, "changed": [], "warnings": steps.warnings}
-    result["qdevice"] = status.get("qdevice")
+    result = ArbiterSetup(dry_run=dry_run, changed=[], warnings=steps.warnings, qdevice=status.get("qdevice"))
     if not quorum_device.is_set_up(status, config, arbiter):
         quorum_device.check_nodes(client, status)
         quorum_device.check_options(client, status, arbiter)
@@ -75,11 +73,13 @@ def set_up_arbiter(
     return Outcome(result | {"qdevice": device, "changed": steps.steps}, f"Done. {verdict}")
 
 
-def remove_arbiter(client: Client, *, confirm: Callable[[str], None], dry_run: bool, report: Report) -> Outcome:
+def remove_arbiter(
+    client: Client, *, confirm: Callable[[str], None], dry_run: bool, report: Report
+) -> Outcome[ArbiterRemoval]:
     """Remove the arbiter from the cluster. confirm: see `set_up_arbiter`."""
     client.connect().check_change({})
     steps, device = Recorder(report), client.qdevice()["qdevice"]
-    result = {"removed": False, "dry_run": dry_run, "changed": steps.steps}
+    result: ArbiterRemoval = {"removed": False, "dry_run": dry_run, "changed": steps.steps}
     if device is None:
         return Outcome(result, "already removed; nothing was changed")
     if dry_run:
@@ -131,7 +131,7 @@ def _find_signed(
     return present if is_current else None
 
 
-def _request_certificate(cluster: str, arbiter: Arbiter, dry_run: bool) -> Outcome:
+def _request_certificate(cluster: str, arbiter: Arbiter, dry_run: bool) -> Outcome[ArbiterSetup]:
     result = corosync_arbiter.request_certificate(cluster, arbiter, dry_run=dry_run)
     if dry_run:
         text = f"would be written to qdevice-{cluster}.crq, for the arbiter's administrator to sign"

@@ -4,17 +4,26 @@ from __future__ import annotations
 
 import os
 from shlex import quote
-from typing import Any
+from typing import NotRequired
 
 from clusterd.admin.quorum_device import Arbiter
+from clusterd.admin.report import Changes, NextCommand
 from clusterd.auth import certificates
 from clusterd.client import Failed
+from clusterd.control.responses.device import QuorumDevice
 from quorum.device.types import DEFAULT_PORT
 
 _DATABASE = "/etc/corosync/qnetd/nssdb"
 
 
-def request_certificate(cluster: str, arbiter: Arbiter, *, dry_run: bool) -> dict[str, Any]:
+class ArbiterSetup(Changes):
+    """The result of setting up an arbiter. next: the commands that lead to a signed certificate, if one is needed."""
+
+    qdevice: QuorumDevice | None
+    next: NotRequired[list[NextCommand]]
+
+
+def request_certificate(cluster: str, arbiter: Arbiter, *, dry_run: bool) -> ArbiterSetup:
     """Write a key and a certificate request to the working directory. The result's `next` lists the next commands."""
     if dry_run:
         return {"qdevice": None, "dry_run": True, "changed": [], "warnings": []}
@@ -27,7 +36,7 @@ def request_certificate(cluster: str, arbiter: Arbiter, *, dry_run: bool) -> dic
     return {"qdevice": None, "dry_run": False, "changed": created, "next": _instructions(arbiter, cluster, name)}
 
 
-def _instructions(arbiter: Arbiter, cluster: str, name: str) -> list[dict[str, str]]:
+def _instructions(arbiter: Arbiter, cluster: str, name: str) -> list[NextCommand]:
     """Return the commands that lead to a signed certificate, each with the host on which to run it."""
     host, there = arbiter.host, f"root@{f'[{arbiter.host}]' if ':' in arbiter.host else arbiter.host}"
     files = [f"--certificate {quote(file)}" for file in ("qnetd-cacert.crt", f"cluster-{cluster}.crt", f"{name}.key")]

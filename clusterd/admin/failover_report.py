@@ -5,7 +5,7 @@ The times are computed from the active configuration by transport/config.py and 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.admin.active_config import load_active_config
 from clusterd.client import Client, Failed
@@ -62,7 +62,7 @@ class FailoverReport:
             self._timeout("consensus", totem.consensus, "consensus", "extra time if a node does not agree"),
         ]
 
-    def answer(self) -> dict[str, Any]:
+    def answer(self) -> dict[str, object]:
         """Return the answer for `--json`, with times in seconds. `next` lists the links that take over, in order."""
         timeouts = [*self.timeouts(), self.lease()]
         return {

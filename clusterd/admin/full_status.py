@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from clusterd.client import ClientError
 from clusterd.control.codes import OTHER_PROBLEM
@@ -12,6 +12,7 @@ from clusterd.host.extensions import load_all
 
 if TYPE_CHECKING:
     from clusterd.client import AsyncClient, Client
+    from clusterd.control.responses.files import FileData
     from clusterd.control.responses.status import Problem, Status
 
 
@@ -39,7 +40,7 @@ async def read_full_status(client: AsyncClient) -> Status:
     return status
 
 
-def _texts(vmlist: str, files: Iterable[Any]) -> dict[str, str]:
+def _texts(vmlist: str, files: Iterable[FileData]) -> dict[str, str]:
     return {".vmlist": vmlist} | {one["path"]: one["data"].decode(errors="replace") for one in files}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Collection
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from clusterd.admin import create
 from clusterd.admin.active_config import load_active_config
@@ -17,7 +17,33 @@ from clusterd.jobs import certificate_renewal
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS
 
 
-def describe_connection(client: Client, address: str | None = None, port: int | None = None) -> dict[str, Any]:
+class ConnectionDetails(TypedDict):
+    """The fields of a JoinInfo. join_info: all of them, encoded as one string."""
+
+    join_info: str
+    address: str
+    port: int
+    fingerprint: str
+    cluster: str
+    links: dict[str, str]
+
+
+class Invitation(TypedDict):
+    """A token that admits one host. expires: Unix time. A dry run has no token and no address of this node."""
+
+    token: str | None
+    expires: float
+    address: NotRequired[str]
+
+
+class PasswordChange(TypedDict):
+    """The result of setting (`password` is True) or removing the password. A dry run omits `changed`."""
+
+    password: bool
+    changed: NotRequired[list[str]]
+
+
+def describe_connection(client: Client, address: str | None = None, port: int | None = None) -> ConnectionDetails:
     """Return this node's connection details, which contain no secret.
 
     address, port: where hosts reach this node's web service; by default, its first link and the usual port.
@@ -38,7 +64,7 @@ def describe_connection(client: Client, address: str | None = None, port: int | 
     }
 
 
-def create_token(client: Client, ttl: float | None = None, *, dry_run: bool) -> dict[str, Any]:
+def create_token(client: Client, ttl: float | None = None, *, dry_run: bool) -> Invitation:
     """Create a token that admits one host. ttl: its lifetime in seconds.
 
     Raises UsageError if the lifetime is too long, and the errors of `describe_connection`.
@@ -56,7 +82,7 @@ def create_token(client: Client, ttl: float | None = None, *, dry_run: bool) -> 
     return {"token": token, "expires": expires, "address": address}
 
 
-def set_password(client: Client, get_password: Callable[[Collection[str]], str], *, dry_run: bool) -> dict[str, Any]:
+def set_password(client: Client, get_password: Callable[[Collection[str]], str], *, dry_run: bool) -> PasswordChange:
     """Set the password for adding nodes. Raises Denied, and UsageError if the password is empty.
 
     get_password: returns the password. It receives the cluster and node names, which would make a password weak.
@@ -71,7 +97,7 @@ def set_password(client: Client, get_password: Callable[[Collection[str]], str],
     return {"password": True, "changed": ["password set"] if create.set_password(client, secret) else []}
 
 
-def remove_password(client: Client, *, dry_run: bool) -> dict[str, Any]:
+def remove_password(client: Client, *, dry_run: bool) -> PasswordChange:
     """Remove the password for adding nodes, so that only tokens admit hosts. Raises Denied."""
     client.connect().check_change({})
     if dry_run:

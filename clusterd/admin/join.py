@@ -19,7 +19,7 @@ import os
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
 from cfs.limits import LEVEL
 from clusterd import __version__
@@ -35,7 +35,9 @@ from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.values import parse_ip
 from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
+from clusterd.control.responses.cluster import JoinCheck, Joined, JoinNode
 from clusterd.control.responses.network import ProbeRow
+from clusterd.control.responses.status import Status
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
@@ -86,7 +88,7 @@ class JoinPlan:
 
     cluster: str
     nodeid: int
-    nodes: list[dict[str, Any]]
+    nodes: list[JoinNode]
     addresses: dict[int, str]
     ports: dict[int, int]
     ip_version: str
@@ -137,10 +139,10 @@ class JoinAttempt:
 
     def check(self, guests: tuple[int, ...]) -> JoinPlan:
         """Check whether this host can join, without changing anything."""
-        reply = self._remote.post("/join/check", self._request_body({}, guests))
+        reply = cast("JoinCheck", self._remote.post("/join/check", self._request_body({}, guests)))
         own = self._addresses(reply)
         if own:  # now the cluster can check the addresses too
-            reply = self._remote.post("/join/check", self._request_body(own, guests))
+            reply = cast("JoinCheck", self._remote.post("/join/check", self._request_body(own, guests)))
         problems = [one["message"] for one in reply["problems"] if not (one["forced"] and self._request.force)]
         overridden = [one["message"] for one in reply["problems"] if one["forced"] and self._request.force]
         if (objection := old_cluster.check_movable(self._paths)) is not None:
@@ -219,12 +221,12 @@ class JoinAttempt:
         self._become_member()
         return started
 
-    def _request_admission(self, body: Mapping[str, Any]) -> dict[str, Any]:
+    def _request_admission(self, body: Mapping[str, Any]) -> Joined:
         """Ask the cluster to add this host to its nodelist. If another host is joining, wait until it has finished."""
         deadline, reported = Deadline(2 * JOIN_DEADLINE), False
         while True:
             try:
-                return self._remote.post("/join", body)
+                return cast("Joined", self._remote.post("/join", body))
             except Conflict as error:
                 if not deadline.left:
                     raise
@@ -247,7 +249,7 @@ class JoinAttempt:
             **({"level": LEVEL} if self._reports_level else {}),
         }
 
-    def _addresses(self, cluster: Mapping[str, Any]) -> dict[int, str]:
+    def _addresses(self, cluster: JoinCheck) -> dict[int, str]:
         """Return this host's address on each link of the cluster.
 
         If the user has not given an address for a link, find one by comparing this host's networks with the other
@@ -265,7 +267,7 @@ class JoinAttempt:
                 found[link] = near
         return found
 
-    def _write(self, joined: Mapping[str, Any], identity: bytes) -> None:
+    def _write(self, joined: Joined, identity: bytes) -> None:
         paths = self._paths
         paths.write(paths.identity, identity)
         paths.write(paths.authkey, base64.b64decode(joined["authkey"]))
@@ -319,7 +321,7 @@ class JoinAttempt:
                 votes = f"; to set the votes, run clusterctl node set {request.name} --votes {request.votes}"
             self._report(f"some steps are incomplete and will be retried by clusterd: {error.message}{votes}")
 
-    def _wait(self, client: Client, deadline: Deadline, done: Callable[[Any], bool], failure: str) -> None:
+    def _wait(self, client: Client, deadline: Deadline, done: Callable[[Status], bool], failure: str) -> None:
         while True:
             try:
                 status = client.status()

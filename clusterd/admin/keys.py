@@ -5,16 +5,37 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 from clusterd.admin import authority_clients, ssh_host
+from clusterd.admin.report import Changes
 from clusterd.client import Client, Conflict, Failed, UsageError
 from clusterd.config import authkey
 from clusterd.jobs import renewal
 from clusterd.state.node_paths import NodePaths, node_paths, require_root
 
 
-def create_cluster_key(path: Path, *, dry_run: bool) -> dict[str, Any]:
+class KeyFile(TypedDict):
+    """A file with a new cluster key, and its size."""
+
+    file: str
+    bytes: int
+
+
+class Identity(Changes):
+    """This host's public key in hex, and the file with its private key. identity: None if a dry run finds no key."""
+
+    identity: str | None
+    file: str
+
+
+class Renewal(Changes):
+    """The result of renewing certificates. made: a phrase for each new certificate or key."""
+
+    made: list[str]
+
+
+def create_cluster_key(path: Path, *, dry_run: bool) -> KeyFile:
     """Write a new cluster key to a file. Raises Conflict if the file exists, and Failed if it cannot be written."""
     if path.exists():
         raise Conflict(f"{path} already exists", "nothing was changed")
@@ -26,7 +47,7 @@ def create_cluster_key(path: Path, *, dry_run: bool) -> dict[str, Any]:
     return {"file": str(path), "bytes": authkey.NEW_KEY}
 
 
-def ensure_identity(paths: NodePaths, *, dry_run: bool) -> dict[str, Any]:
+def ensure_identity(paths: NodePaths, *, dry_run: bool) -> Identity:
     """Return this host's public key, and create its private key first if there is none. Raises Denied and Failed."""
     paths.check_permission()
     path = paths.identity
@@ -55,7 +76,7 @@ def update_certificates(
     new_authority: bool = False,
     confirm_ssh_keys: Callable[[list[str]], None] | None = None,
     dry_run: bool = False,
-) -> dict[str, Any]:
+) -> Renewal:
     """Create the missing certificates and keys, and renew those that expire soon. Raises Denied and UsageError.
 
     force:            renew this node's certificate even if it is not due.
@@ -73,5 +94,5 @@ def update_certificates(
     if confirm_ssh_keys:
         made = [*made, *ssh_host.share(client, confirm_ssh_keys, dry_run)]
         warnings += [*ssh_host.find_skipped(client), *ssh_host.find_problems()]
-    result = {"made": made, "changed": made, "dry_run": dry_run}
+    result: Renewal = {"made": made, "changed": made, "dry_run": dry_run}
     return result | {"warnings": warnings} if confirm_ssh_keys or new_authority else result

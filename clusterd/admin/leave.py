@@ -11,12 +11,12 @@ import json
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from clusterd.admin import authority_clients, create, own_certificate, removal
 from clusterd.admin.importing import progress
 from clusterd.admin.processes import service
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.report import Changes, Recorder, Report
 from clusterd.admin.undo import resume
 from clusterd.auth import audit
 from clusterd.client import (
@@ -113,10 +113,16 @@ def find_membership(paths: NodePaths) -> ClusterConfig | None:
     return None if found is None or (found.standalone and LeaveProgress.load(paths, found) is None) else found
 
 
+class Left(Changes):
+    """The result of leaving a cluster. cluster: its name, or None if this host has no configuration."""
+
+    cluster: str | None
+
+
 class Departure(NamedTuple):
     """The result of `leave_cluster`, with the names of this node and of the nodes that stay in the cluster."""
 
-    result: dict[str, Any]
+    result: Left
     name: str = ""
     others: tuple[str, ...] = ()
 
@@ -143,7 +149,7 @@ def leave_cluster(
     name, cluster = found.name_of(found.me), begun.cluster if begun else found.cluster_name
     if not (begun and begun.agreed):
         _check_may_leave(paths, found, force, alone or begun is not None, recorder)
-    result = {"cluster": cluster, "dry_run": dry_run, "warnings": recorder.warnings}
+    result: Left = {"cluster": cluster, "dry_run": dry_run, "warnings": recorder.warnings, "changed": []}
     if dry_run:
         return Departure({**result, "changed": [f"{name} would leave cluster {cluster}"]}, name)
     confirm(f"Remove {name} from cluster {cluster}?")
@@ -152,7 +158,7 @@ def leave_cluster(
     return Departure({**result, "changed": [f"{name} left cluster {cluster}"], "steps": recorder.steps}, name, others)
 
 
-def _describe_standalone(paths: NodePaths, dry_run: bool) -> dict[str, Any]:
+def _describe_standalone(paths: NodePaths, dry_run: bool) -> Left:
     """Return the result for a host that is not in a cluster. Raises Conflict if its daemon uses other files."""
     standalone = create.standalone_config(paths)
     if standalone is None and service.running_pid(paths) is not None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple, NotRequired, TypedDict
 
 from clusterd.admin.addresses import resolve_address
 from clusterd.admin.names import LinkAddress
+from clusterd.admin.report import Changes
 from clusterd.client import Client, Conflict, UsageError
 from clusterd.config.schema import ClusterConfig
 from clusterd.text import plural
@@ -29,6 +30,22 @@ class NodeOptions(NamedTuple):
                 raise UsageError(f"{option}: the maximum is 65535")
 
 
+class Member(TypedDict):
+    """This host as a node of its cluster. addresses: one for each link."""
+
+    id: int
+    name: str
+    addresses: list[str]
+
+
+class Membership(Changes):
+    """The result of making this host a member. pid: its daemon's process id, if known."""
+
+    cluster: str
+    node: Member
+    pid: NotRequired[int | None]
+
+
 def check_not_removed(client: Client, config: ClusterConfig) -> None:
     """Raise Conflict if the other nodes have removed this host from its cluster."""
     if client.status()["cluster"].get("removed"):
@@ -36,7 +53,7 @@ def check_not_removed(client: Client, config: ClusterConfig) -> None:
         raise Conflict(text, "run `clusterctl leave`, then add this host again")
 
 
-def describe_member(config: ClusterConfig, options: NodeOptions, dry_run: bool) -> dict[str, Any]:
+def describe_member(config: ClusterConfig, options: NodeOptions, dry_run: bool) -> Membership:
     """Return the result for a host that is already in the cluster.
 
     Raises Conflict if the options ask for a different address, node id or number of votes.

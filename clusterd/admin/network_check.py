@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
 from clusterd.client import Client, Failed, NoDaemon, UsageError
 from clusterd.config.values import parse_ip
@@ -22,7 +22,7 @@ from transport.link.events import format_address
 from transport.probe.prober import MAX_SECONDS
 
 if TYPE_CHECKING:
-    from clusterd.control.responses.network import ProbeHeard, ProbeRow, ProbeTarget
+    from clusterd.control.responses.network import ProbeRow, ProbesHeard, ProbeTarget
 
 _HELP = "clusterctl link check --help"
 _LISTEN_THERE = "`clusterctl link check --listen`"
@@ -42,7 +42,26 @@ class Listening(NamedTuple):
     choices: Sequence[str] = ()
 
 
-def measure_members(client: Client, seconds: float) -> dict[str, Any]:
+class Finding(TypedDict):
+    """A verdict on one link, or on several if `link` is None. level: good, usable or bad."""
+
+    level: str
+    link: int | None
+    nodes: list[str]
+    message: str
+    advice: str
+    command: str
+
+
+class NetworkVerdict(TypedDict):
+    """The measurements of a network, with their findings. fit: the worst level among them."""
+
+    fit: str
+    findings: list[Finding]
+    probes: list[ProbeRow]
+
+
+def measure_members(client: Client, seconds: float) -> NetworkVerdict:
     """Measure the paths from this node to all others, for `seconds` each. Raises Failed if there are no others."""
     try:
         if removed := client.status()["cluster"].get("removed"):
@@ -60,7 +79,7 @@ def measure_members(client: Client, seconds: float) -> dict[str, Any]:
     return _judge(rows, nodes, own)
 
 
-def measure_host(client: Client | None, addresses: Sequence[str], code: str, seconds: float) -> dict[str, Any]:
+def measure_host(client: Client | None, addresses: Sequence[str], code: str, seconds: float) -> NetworkVerdict:
     """Measure the paths to a host that listens with this code, for `seconds` each. Raises UsageError and Failed.
 
     addresses: that host's address on each link, with an optional port.
@@ -85,7 +104,7 @@ def listen(
     on_ready: Callable[[Listening], None],
     addresses: Sequence[str] = (),
     ports: dict[int, int] | None = None,
-) -> dict[str, list[ProbeHeard]]:
+) -> ProbesHeard:
     """Answer test packets from a host that knows `code`, and return what was received.
 
     addresses: this host's addresses, if they differ from the default.
@@ -120,7 +139,7 @@ def _describe_listening(named: list[str], ports: dict[int, int]) -> Listening:
     return Listening(addresses, f"UDP {_describe_ports(numbers)}", choices)
 
 
-def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str]) -> dict[str, Any]:
+def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str]) -> NetworkVerdict:
     """Return the measurements with their verdict.
 
     nodes: number of nodes in the cluster, None if unknown.
@@ -129,18 +148,18 @@ def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str]) -> dict
     return describe_network(rows, findings.judge_network(rows, nodes, own, interfaces.list_addresses()))
 
 
-def describe_network(rows: list[ProbeRow], problems: list[findings.LinkProblem]) -> dict[str, Any]:
+def describe_network(rows: list[ProbeRow], problems: list[findings.LinkProblem]) -> NetworkVerdict:
     """Return the answer of `link check --json`. Its findings include the links that have no problem."""
-    listed: list[dict[str, Any]] = []
+    listed: list[Finding] = []
     for link, paths in (*findings.group_by_link(rows).items(), (None, [])):
         found = [one for one in problems if one["link"] == link]
         for one in found:
             level = "bad" if one["severity"] == "error" else "usable"
-            words = {"message": one["text"], "advice": one["fix"] or "", "command": one["command"]}
-            listed.append({"level": level, "link": link, "nodes": one["nodes"], **words})
+            nodes, text, advice, command = one["nodes"], one["text"], one["fix"] or "", one["command"]
+            listed.append(Finding(level=level, link=link, nodes=nodes, message=text, advice=advice, command=command))
         if paths and not found:
-            words = {"message": f"{findings.describe_good_link(paths)}.", "advice": "", "command": ""}
-            listed.append({"level": "good", "link": link, "nodes": [row["name"] for row in paths], **words})
+            nodes, text = [row["name"] for row in paths], f"{findings.describe_good_link(paths)}."
+            listed.append(Finding(level="good", link=link, nodes=nodes, message=text, advice="", command=""))
     fit = "bad" if any(one["severity"] == "error" for one in problems) else "usable" if problems else "good"
     return {"fit": fit, "findings": listed, "probes": rows}
 

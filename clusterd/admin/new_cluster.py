@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from ipaddress import ip_address
-from typing import Any
+from typing import cast
 
 from clusterd.admin import addresses, create, discovery, guests, leave
-from clusterd.admin.membership import NodeOptions, check_not_removed, describe_member
+from clusterd.admin.membership import Member, NodeOptions, check_not_removed, describe_member
 from clusterd.admin.new_config import NewCluster, create_config
 from clusterd.admin.processes import service
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.report import Changes, Recorder, Report
 from clusterd.admin.undo import resume
 from clusterd.client import Client, UsageError
 from clusterd.config.schema import ClusterConfig
@@ -24,6 +24,18 @@ Its arguments are the names that make a password weak, and True if the cluster i
 """
 
 
+class Creation(Changes, total=False):
+    """The result of `create_cluster`. config, text: the path and content of corosync.conf."""
+
+    cluster: str
+    node: Member
+    exists: bool
+    config: str
+    text: str
+    pid: int | None
+    systemd: bool
+
+
 def create_cluster(
     paths: NodePaths,
     name: str,
@@ -33,7 +45,7 @@ def create_cluster(
     choose_address: addresses.Choose | None = None,
     dry_run: bool,
     report: Report,
-) -> dict[str, Any]:
+) -> Creation:
     """Create a cluster on this host, or complete an interrupted creation. The result's `exists` marks the latter.
 
     choose_address: called if no link is given and the address of link 0 is not obvious.
@@ -50,8 +62,10 @@ def create_cluster(
     new = _plan(paths, name, options, choose_address, recorder)
     if dry_run:
         text = create_config(new, bytes(32)).decode().replace(bytes(32).hex(), "(generated at creation)")
-        result = {"dry_run": True, "exists": False, "config": str(paths.config), "text": text}
-        return result | {"changed": [f"cluster {name} would be created"], "warnings": recorder.warnings}
+        config, changed = str(paths.config), [f"cluster {name} would be created"]
+        return Creation(
+            dry_run=True, exists=False, config=config, text=text, changed=changed, warnings=recorder.warnings
+        )
     password = get_password((name, new.node), True)
     for obstacle in service.find_obstacles(paths):
         recorder.warn(obstacle)
@@ -95,9 +109,9 @@ def _complete(
     get_password: GetPassword,
     dry_run: bool,
     recorder: Recorder,
-) -> dict[str, Any]:
+) -> Creation:
     """Complete an interrupted creation, and report the steps that were missing, if any."""
-    result = describe_member(present, options, dry_run)
+    result = cast("Creation", describe_member(present, options, dry_run))
     node, cluster = present.name_of(present.me), present.cluster_name
     if len(present.transport.nodes) > 1:  # other hosts have joined, so nothing is missing
         with Client(paths.socket, name="clusterctl") as client:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Protocol
 
 from clusterd.admin import create, https_client, join, names, storages
 from clusterd.admin.guests import check_no_pmxcfs_guests, find_guests
 from clusterd.admin.join_info import JoinInfo
-from clusterd.admin.membership import NodeOptions, check_not_removed, describe_member
+from clusterd.admin.membership import Membership, NodeOptions, check_not_removed, describe_member
 from clusterd.admin.processes import service
 from clusterd.admin.report import Recorder, Report
 from clusterd.admin.undo import resume
@@ -43,7 +43,7 @@ def join_cluster(
     force: bool = False,
     dry_run: bool,
     report: Report,
-) -> dict[str, Any]:
+) -> Membership:
     """Join the cluster of a member. If this host is already in it, the result's `changed` is empty.
 
     force: join despite local guests, clock differences and a bad network.
@@ -134,7 +134,7 @@ def _report_network(rows: list[ProbeRow], problems: list[LinkProblem], force: bo
 
 def _check_membership(
     paths: NodePaths, config: ClusterConfig, member: JoinInfo, options: NodeOptions, dry_run: bool
-) -> dict[str, Any]:
+) -> Membership:
     """Return the result for a host that is already in the member's cluster.
 
     Raises Conflict if the host is in another cluster, was removed from this one, or differs from the options. Raises

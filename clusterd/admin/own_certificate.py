@@ -8,13 +8,14 @@ from __future__ import annotations
 import datetime as dt
 from contextlib import suppress
 from itertools import pairwise
-from typing import Any, TypedDict
+from typing import NotRequired, TypedDict
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from clusterd.admin.node_lookup import find_node
+from clusterd.admin.report import Changes
 from clusterd.auth import certificates
 from clusterd.auth.certificates import CertificatePair
 from clusterd.client import Client, NotFound, UsageError
@@ -46,7 +47,14 @@ class NodeCertificates(TypedDict):
     problem: str | None
 
 
-def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, *, dry_run: bool) -> dict[str, Any]:
+class CertificateChange(Changes):
+    """The result of setting or removing a node's custom certificate. own: the one that was set."""
+
+    node: str
+    own: NotRequired[Description]
+
+
+def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, *, dry_run: bool) -> CertificateChange:
     """Install a custom certificate for a node. Raises UsageError, Denied and NotFound.
 
     node:       the node's name, id or address; None for the client's own node.
@@ -57,11 +65,11 @@ def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, 
     name = _node_to_change(client, node)
     done = f"the own certificate of {name} {'would be' if dry_run else 'was'} set"
     changed = [done] if install(client, name, pair, dry_run) else []
-    result = {"node": name, "own": describe(pair.certificate), "changed": changed, "dry_run": dry_run}
-    return {**result, "warnings": find_warnings(pair, name, now)}
+    own, warnings = describe(pair.certificate), find_warnings(pair, name, now)
+    return {"node": name, "own": own, "changed": changed, "dry_run": dry_run, "warnings": warnings}
 
 
-def remove_certificate(client: Client, node: str | None, *, dry_run: bool) -> dict[str, Any]:
+def remove_certificate(client: Client, node: str | None, *, dry_run: bool) -> CertificateChange:
     """Remove a node's custom certificate, so that it serves only the cluster's. node: see `set_certificate`."""
     name = _node_to_change(client, node)
     done = f"the own certificate of {name} {'would be' if dry_run else 'was'} removed"

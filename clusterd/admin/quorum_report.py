@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import combinations, combinations_with_replacement
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from clusterd.admin.active_config import load_active_config
 from clusterd.client import Client, Failed
@@ -25,6 +25,23 @@ ARBITER = 0
 """Stands for the arbiter among the nodes that may fail."""
 _LOST = "permanently lost, run: clusterctl recover"
 _REMOVED = "To use this host again, run `clusterctl leave`, then `clusterctl join`"
+
+
+class Half(TypedDict):
+    """One half of a split. breaker: the node that breaks the tie. if_chosen: True if the device's vote suffices."""
+
+    nodes: list[int]
+    votes: int
+    quorate: bool
+    breaker: int | None
+    if_chosen: bool
+
+
+class Split(TypedDict):
+    """The effect of a network split into two halves."""
+
+    parts: list[Half]
+    device_decides: bool
 
 
 def explain_quorum(client: Client) -> QuorumReport:
@@ -54,7 +71,7 @@ class QuorumReport:
 
     # -- as data ---------------------------------------------------------------------------------------------
 
-    def answer(self) -> dict[str, Any]:
+    def answer(self) -> dict[str, object]:
         """Return the answer for `--json`. Without quorum, `quorate_without` is null and `pairs` is empty."""
         members, quorate = self.outlook.members, self.verdict["quorate"]
         nodes = [
@@ -111,12 +128,12 @@ class QuorumReport:
             return self.outlook.after_loss(lost)
         return self.outlook.after_membership([n for n in self.outlook.members if n not in lost], device=False)
 
-    def _split(self) -> dict[str, Any] | None:
+    def _split(self) -> Split | None:
         """Return the effect of a split into two halves, or None for a single member or without quorum."""
         if len(self.outlook.members) < 2 or not self.verdict["quorate"]:
             return None
         device = self.outlook.standing.device
-        parts = []
+        parts: list[Half] = []
         for part in self.outlook.halves():
             then = self.outlook.after_membership(part, device=False)
             chosen = device and not then.quorate and self.outlook.after_membership(part, device=True).quorate

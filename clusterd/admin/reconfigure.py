@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol, cast
 
 from clusterd.admin.addresses import DEFAULT_IP_VERSION, published_addresses, resolve_address
 from clusterd.admin.node_lookup import find_node
@@ -28,6 +28,7 @@ from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import config_edit
+from clusterd.jobs.config_edit import Reconfigured
 from clusterd.text import join_first, plural
 from transport.errors import BadArgument
 
@@ -64,7 +65,7 @@ def add_link(
     port: int | None = None,
     dry_run: bool,
     report: ChangeReport,
-) -> dict[str, Any]:
+) -> Reconfigured:
     """Add a link to all nodes. Raises UsageError if a node has no address on it.
 
     addresses: pairs of a node and its address on the link.
@@ -90,7 +91,7 @@ def set_link(
     port: int | None = None,
     dry_run: bool,
     report: ChangeReport,
-) -> dict[str, Any]:
+) -> Reconfigured:
     """Change a link's priority, port or addresses. addresses: pairs of a node and its new address."""
     found, keys = _resolve_addresses(client, addresses), _interface_keys(priority, port)
     if not found and not keys:
@@ -100,7 +101,7 @@ def set_link(
     return apply_change(client, partial(_edit_link, link=link, addresses=found, keys=keys), dry_run, report, done)
 
 
-def remove_link(client: Client, link: int, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def remove_link(client: Client, link: int, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Remove a link from all nodes."""
     edit = partial(amend.remove_link, link=link)
     return apply_change(client, edit, dry_run, report, f"link {link} was removed", f"link {link} is already removed")
@@ -108,17 +109,17 @@ def remove_link(client: Client, link: int, *, dry_run: bool, report: ChangeRepor
 
 def set_address(
     client: Client, node: str, address: str, link: int, *, dry_run: bool, report: ChangeReport
-) -> dict[str, Any]:
+) -> Reconfigured:
     """Change a node's address on a link. node: its name, id or present address."""
     found, ip = find_node(client, node), _resolve(address)
     edit = partial(_edit_link, link=link, addresses={found["id"]: ip}, keys={})
     return apply_change(client, edit, dry_run, report, f"{found['name']} uses {ip} on link {link}")
 
 
-def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Change a node's votes, one at a time. Return the result of the last step, or in a dry run, of the first."""
     found = find_node(client, node)
-    present, results = config_edit.configured_votes(client, found["id"]), list[dict[str, Any]]()
+    present, results = config_edit.configured_votes(client, found["id"]), list[Reconfigured]()
 
     def describe(count: int) -> str:
         return f"{found['name']} has {plural(count, 'vote')}"
@@ -137,14 +138,14 @@ def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: C
     return results[-1]
 
 
-def set_key(client: Client, key: str, value: str | None, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def set_key(client: Client, key: str, value: str | None, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Set a key such as `totem.token`, or remove it if `value` is None."""
     done = f"{key} was removed" if value is None else f"{key} was set to {value}"
     already = "already unset" if value is None else "already set"
     return apply_change(client, partial(amend.set_key, path=key, text=value), dry_run, report, done, already)
 
 
-def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Replace the whole configuration. Its config_version is set automatically.
 
     seen: the configuration on which `text` is based.
@@ -167,7 +168,7 @@ def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, 
 
 def apply_change(
     client: Client, edit: Edit, dry_run: bool, report: ChangeReport, done: str, already: str = "already set"
-) -> dict[str, Any]:
+) -> Reconfigured:
     """Report, check and apply one edit, and wait until all nodes have confirmed it.
 
     done:    describes the completed change.
@@ -184,7 +185,7 @@ def apply_change(
 
 def _review_and_run(
     client: Client, change: ConfigChange, dry_run: bool, report: ChangeReport, done: str, already: str
-) -> dict[str, Any]:
+) -> Reconfigured:
     if change.is_empty:
         return _report_unchanged(client, dry_run, report, done, already)
     diff = change.diff()
@@ -202,7 +203,7 @@ def _review_and_run(
         report.warn(warning)
     _check_offline_nodes(client, change)
     report.show_effect(preview)
-    result = {**preview, "diff": diff, "dry_run": dry_run, "confirmed": None}
+    result = cast("Reconfigured", {**preview, "diff": diff, "dry_run": dry_run, "confirmed": None})
     if dry_run:
         return result
     try:
@@ -227,13 +228,13 @@ def _waiting(report: ChangeReport) -> Iterator[None]:
         raise
 
 
-def _report_done(result: dict[str, Any], report: Report, done: str) -> dict[str, Any]:
+def _report_done(result: Reconfigured, report: Report, done: str) -> Reconfigured:
     reason = result.get("confirm_why")
     report(done + (f" (without automatic rollback: {reason})" if reason else ", confirmed by all nodes"))
     return result
 
 
-def _report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done: str, already: str) -> dict[str, Any]:
+def _report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done: str, already: str) -> Reconfigured:
     """Return the result for a value that is already set. If the last change is unconfirmed, wait for its outcome."""
     result = _describe_unchanged(client, dry_run)
     if result["confirm_s"] is not None and not dry_run:
@@ -242,7 +243,7 @@ def _report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done:
     return result
 
 
-def _describe_unchanged(client: Client, dry_run: bool) -> dict[str, Any]:
+def _describe_unchanged(client: Client, dry_run: bool) -> Reconfigured:
     cluster = client.status()["cluster"]
     trial = cluster.get("trial")
     return {

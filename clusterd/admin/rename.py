@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from clusterd.admin import discovery
 from clusterd.admin.node_lookup import find_node
@@ -14,6 +14,7 @@ from clusterd.admin.report import Recorder, Report
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NotFound, UsageError
 from clusterd.config import amend
 from clusterd.jobs import certificate_renewal
+from clusterd.jobs.config_edit import Reconfigured
 from clusterd.paths import RENAMING, certificate_path, key_path
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
 
-def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Rename the cluster, and warn if a cluster nearby has the same name. Raises the errors of `apply_change`."""
     nodes = client.nodes()["nodes"]
     links = [address for node in nodes if node["local"] for address in node["addresses"]]
@@ -32,13 +33,13 @@ def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeRep
     return {**result, "warnings": [same] if same else []}
 
 
-def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Change a node's name in the configuration, then move its files. A second call completes an interrupted one.
 
     wanted: the node's name, id or address.
     Raises Conflict if the new name belongs to another node or has files, and the errors of `apply_change`.
     """
-    result: dict[str, Any] = {"dry_run": dry_run}
+    result: Reconfigured = {"dry_run": dry_run}
     names = {node["name"]: node["id"] for node in client.nodes()["nodes"]}
     if new not in names:
         node = find_node(client, wanted)
@@ -63,7 +64,7 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
     return {**result, "steps": recorder.steps}
 
 
-def _change_name(client: Client, node: Node, new: str, dry_run: bool, report: ChangeReport) -> dict[str, Any]:
+def _change_name(client: Client, node: Node, new: str, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Record the old and the new name in the tree, then change the name in the configuration."""
     edit = partial(amend.set_node, node=node["id"], key="name", text=new)
     if not dry_run:

@@ -1,8 +1,34 @@
-"""Defines how a workflow reports its progress. Workflows never print: their callers decide how a step is shown."""
+"""Defines how a workflow reports its progress and result. Workflows never print: their callers decide what is shown."""
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Generic, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
+
+_Result_co = TypeVar("_Result_co", covariant=True)
+
+
+class Changes(TypedDict):
+    """The fields that most results share. changed: what was changed, or would be; empty if nothing was left to do."""
+
+    changed: list[str]
+    dry_run: NotRequired[bool]
+    steps: NotRequired[list[str]]
+    warnings: NotRequired[list[str]]
+
+
+class NextCommand(TypedDict):
+    """A command that the administrator must run next. host: `here`, or another host. text: its purpose."""
+
+    host: str
+    command: str
+    text: NotRequired[str]
+
+
+class Outcome(NamedTuple, Generic[_Result_co]):
+    """The result of a workflow, and a summary of it for people."""
+
+    result: _Result_co
+    summary: str
 
 
 class Report(Protocol):

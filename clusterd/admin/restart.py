@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from clusterd.admin.active_config import load_active_config
 from clusterd.admin.processes import service
@@ -20,6 +20,7 @@ from clusterd.host.waiting import Deadline
 from quorum.what_if import QuorumForecast
 
 if TYPE_CHECKING:
+    from clusterd.admin.this_host import DaemonChange
     from clusterd.control.responses.status import Status
     from clusterd.state.node_paths import NodePaths
     from quorum.options import QuorumOptions
@@ -31,7 +32,7 @@ _NOT_WORTH_WAITING = ("votes", "no_writes", "level", "foreign_arbiter", "arbiter
 """The obstacles (clusterd/node/tolerance.py) that waiting does not remove. Some end only with the restart."""
 
 
-def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> dict[str, Any]:
+def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> DaemonChange:
     """Wait until the cluster can spare this node, then restart its services.
 
     timeout: seconds to wait, or None for no limit.

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from clusterd.text import join_first, printable
 
 if TYPE_CHECKING:
+    from clusterd.admin.invitations import PasswordChange
     from clusterd.client import Client
     from clusterd.control.responses.cluster import Reloaded
 
@@ -39,7 +40,7 @@ def describe_undo(result: Reloaded, dry_run: bool) -> str:
     return describe_effect(result) if dry_run else "the last change was rolled back on all nodes"
 
 
-def describe_password(result: Mapping[str, Any], dry_run: bool) -> str:
+def describe_password(result: PasswordChange, dry_run: bool) -> str:
     """Describe the result of setting the cluster's password."""
     if dry_run:
         return "the password would be set; nothing was changed"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NotRequired
 
 from clusterd.admin import create, storages
 from clusterd.admin.processes import install, service
 from clusterd.admin.processes.install import InstallTarget
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.report import Changes, Recorder, Report
 from clusterd.client import Conflict
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.state import unfinished_join
@@ -17,6 +17,13 @@ from clusterd.state.node_paths import NodePaths, node_paths
 
 if TYPE_CHECKING:
     from clusterd.admin.stopped_node import StoppedNode
+
+
+class DaemonChange(Changes):
+    """The result of starting or stopping the daemon. systemd: True if systemd manages it."""
+
+    pid: int | None
+    systemd: NotRequired[bool]
 
 
 def choose_target(prefix: str | None, staging: str) -> InstallTarget:
@@ -37,7 +44,7 @@ def install_clusterd(
     *,
     compat: bool,
     report: Report,
-) -> dict[str, Any]:
+) -> Changes:
     """Install the users, units and commands, and return what has changed. See `install.install` for the arguments."""
     recorder, before = Recorder(report), install.list_installed(target)
     install.install(target, pages, scripts, recorder, compat)
@@ -46,7 +53,7 @@ def install_clusterd(
     return {"changed": _find_changed(before, install.list_installed(target)), "steps": recorder.steps}
 
 
-def uninstall_clusterd(target: InstallTarget, paths: NodePaths, *, report: Report) -> dict[str, Any]:
+def uninstall_clusterd(target: InstallTarget, paths: NodePaths, *, report: Report) -> Changes:
     """Stop all services and guests, and undo the installation. Configuration, data and users stay. Raises Denied."""
     recorder, before = Recorder(report), install.list_installed(target)
     if not target.staging:
@@ -63,7 +70,7 @@ def _find_changed(before: dict[str, str], after: dict[str, str]) -> list[str]:
     return sorted(name for name in before.keys() | after.keys() if before.get(name) != after.get(name))
 
 
-def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *, report: Report) -> dict[str, Any]:
+def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *, report: Report) -> DaemonChange:
     """Start those services of this node that are not running.
 
     find_node: returns the node whose files are checked first, or None if they are unknown.
@@ -89,7 +96,7 @@ def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *,
     return {"pid": started.pid, "systemd": started.systemd, "changed": changed, "warnings": recorder.warnings}
 
 
-def stop_node(paths: NodePaths) -> dict[str, Any]:
+def stop_node(paths: NodePaths) -> DaemonChange:
     """Stop this node's services. The result's `pid` is None if the daemon was not running. Raises Denied and Failed."""
     paths.check_permission()
     pid = service.process_id(paths)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from clusterd import __version__
 from clusterd.admin.active_config import load_active_config
@@ -23,6 +23,51 @@ if TYPE_CHECKING:
 FEATURES = {2: "locks, transactions, appends and mounts"}
 """Store level (cfs/limits.py) -> what needs it."""
 RESTART = "clusterctl node restart"
+
+
+class NodeVersion(TypedDict):
+    """The program that a node runs, as far as it is known. quorate_without: True if the others can spare the node."""
+
+    id: int
+    name: str
+    online: bool
+    local: bool
+    version: str | None
+    build: str | None
+    since: float | None
+    level: int | None
+    quorate_without: bool | None
+
+
+class StoreLevel(TypedDict):
+    """The store level in use, the highest one that any node supports, and the nodes that prevent it."""
+
+    active: int | None
+    newest: int | None
+    blocked_by: list[int]
+
+
+class NextUpdate(TypedDict):
+    """The next node to update. install: the version to install first, if any. wait_for: what has to change before."""
+
+    id: int
+    name: str
+    install: str | None
+    command: str
+    quorate_without: bool | None
+    wait_for: list[str]
+
+
+class UpdateStatus(TypedDict):
+    """The progress of an update. outdated: the ids of the nodes that do not run the newest version."""
+
+    time: float
+    nodes: list[NodeVersion]
+    installed: str
+    newest: str
+    outdated: list[int]
+    level: StoreLevel
+    next: NextUpdate | None
 
 
 def check_update(client: Client) -> UpdateReport:
@@ -70,7 +115,7 @@ class UpdateReport:
 
     # -- as data ---------------------------------------------------------------------------------------------
 
-    def answer(self) -> dict[str, Any]:
+    def answer(self) -> UpdateStatus:
         """Return the answer for `--json`."""
         newest = max((self._installed, *(one.version for one in self._running.values())), key=_order)
         nodes = [self._node(node) for node in self._status["nodes"]]
@@ -85,10 +130,13 @@ class UpdateReport:
             "next": self._next(outdated, newest),
         }
 
-    def _node(self, node: Node) -> dict[str, Any]:
+    def _node(self, node: Node) -> NodeVersion:
         running = self._running.get(node["id"])
         return {
-            **{key: node[key] for key in ("id", "name", "online", "local")},
+            "id": node["id"],
+            "name": node["name"],
+            "online": node["online"],
+            "local": node["local"],
             "version": running.version if running else None,
             "build": running.build if running else None,
             "since": running.since if running else None,
@@ -108,19 +156,19 @@ class UpdateReport:
         lost = {node, *self._behind} & {*self._forecast.members}
         return len(lost) < len(self._forecast.members) and self._forecast.after_loss(sorted(lost)).quorate
 
-    def _level(self, nodes: list[dict[str, Any]]) -> dict[str, Any]:
+    def _level(self, nodes: list[NodeVersion]) -> StoreLevel:
         """Return the store level in use, the highest one that any node supports, and the nodes that prevent it."""
         active = self._status["store"].get("level")
         newest = max((node["level"] for node in nodes if node["level"]), default=active)
         blocked = [node["id"] for node in nodes if not node["online"] or (node["level"] or 0) < (newest or 0)]
         return {"active": active, "newest": newest, "blocked_by": blocked if active != newest else []}
 
-    def _next(self, outdated: list[dict[str, Any]], newest: str) -> dict[str, Any] | None:
+    def _next(self, outdated: list[NodeVersion], newest: str) -> NextUpdate | None:
         """Return the next node to update, and what has to happen before; None if no node has to be updated."""
         if not outdated:
             return None
 
-        def order(one: dict[str, Any]) -> tuple[bool, bool, bool, int]:
+        def order(one: NodeVersion) -> tuple[bool, bool, bool, int]:
             """Prefer online nodes, those that the others can spare, and this one if it only has to restart."""
             return not one["online"], not one["quorate_without"], not self._is_installed(one, newest), one["id"]
 
@@ -134,7 +182,7 @@ class UpdateReport:
             "wait_for": [] if node["quorate_without"] or not node["online"] else missing_nodes(self._status),
         }
 
-    def _is_installed(self, node: dict[str, Any], newest: str) -> bool:
+    def _is_installed(self, node: NodeVersion, newest: str) -> bool:
         return node["local"] and self._installed == newest
 
     # -- as text ---------------------------------------------------------------------------------------------
@@ -144,7 +192,7 @@ class UpdateReport:
         answer = self.answer()
         return [*self._version_lines(answer), *self._level_lines(answer["level"]), *self._next_lines(answer)]
 
-    def _version_lines(self, answer: dict[str, Any]) -> list[str]:
+    def _version_lines(self, answer: UpdateStatus) -> list[str]:
         unknown = [node["id"] for node in answer["nodes"] if node["version"] is None]
         lines = []
         if answer["outdated"]:
@@ -155,10 +203,10 @@ class UpdateReport:
             lines.append(f"Unknown version, not online since this node started: {self._join(unknown)}.")
         return lines
 
-    def _level_lines(self, level: dict[str, Any]) -> list[str]:
+    def _level_lines(self, level: StoreLevel) -> list[str]:
         """Return one line if a higher store level than the active one is possible."""
         active, newest = level["active"], level["newest"]
-        if active is None or active == newest:
+        if active is None or newest is None or active == newest:
             return []
         new = [text for number, text in FEATURES.items() if active < number <= newest] or ["new features"]
         text = f"Not used yet: {', '.join(new)} (level {newest} of the files)."
@@ -166,7 +214,7 @@ class UpdateReport:
             return [f"{text} This needs {self._join(level['blocked_by'])} to be online and updated."]
         return [f"{text} This becomes active when it is first needed."]
 
-    def _next_lines(self, answer: dict[str, Any]) -> list[str]:
+    def _next_lines(self, answer: UpdateStatus) -> list[str]:
         following = answer["next"]
         if following is None:
             return []

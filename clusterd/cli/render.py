@@ -25,7 +25,9 @@ from clusterd.text import (
 )
 
 if TYPE_CHECKING:
-    from clusterd.control.responses.files import Entry, SetAside
+    from clusterd.admin.files.history import NamedChange
+    from clusterd.admin.update_report import NodeVersion
+    from clusterd.control.responses.files import Entry, QuarantinedEntry, SetAside
     from clusterd.control.responses.status import LeaseRow, Link, Links, Node, Problem, Status, StoreInfo
 
 _PIPE_WIDTH = 500  # columns in a pipe unless COLUMNS is set, so that lines are not wrapped
@@ -226,7 +228,7 @@ def usage(rows: list[dict[str, Any]]) -> Table:
     return table
 
 
-def versions(rows: list[dict[str, Any]]) -> Table:
+def versions(rows: list[NodeVersion]) -> Table:
     """Return a table with the version that each node runs or has last reported."""
     columns = (("Running since", "left"), ("Level", "right"), ("Others without it", "left"))
     table = new_table(("Name", "left"), ("State", "left"), ("Version", "left"), *columns)
@@ -309,7 +311,7 @@ def entries(rows: list[Entry]) -> Table:
     return table
 
 
-def past_changes(rows: list[dict[str, Any]], more: bool) -> RenderableType:
+def past_changes(rows: list[NamedChange], more: bool) -> RenderableType:
     """Return a table of past changes, newest first."""
     names = (("Revision", "right"), ("When", "left"), ("Node", "left"), ("Change", "left"), ("Size", "right"))
     table = new_table(*names)
@@ -337,7 +339,7 @@ def quarantine(rows: list[SetAside]) -> RenderableType:
     return Group(table, Text("\nTo list the files under an id, run: clusterctl fs discarded ID"))
 
 
-def quarantined_entries(rows: list[dict[str, Any]], footer: str) -> RenderableType:
+def quarantined_entries(rows: list[QuarantinedEntry], footer: str) -> RenderableType:
     """Return a table of quarantined files, each compared with the current tree."""
     names = (("Size", "right"), ("Revision", "right"), ("Writer", "right"), ("Modified", "left"), ("Now", "left"))
     table = new_table(*names)

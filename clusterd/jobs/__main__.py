@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping
 
 from clusterd.client import Client, ClientError
 from clusterd.jobs import config_edit, quarantine, renewal
 
 
-def _set_votes(client: Client, node: str, votes: str) -> dict[str, Any]:
+def _set_votes(client: Client, node: str, votes: str) -> dict[str, object]:
     config_edit.change_votes(client, int(node), int(votes))
     return {}
 
 
-JOBS: dict[str, Callable[..., dict[str, Any]]] = {
+JOBS: dict[str, Callable[..., Mapping[str, object]]] = {
     "renew": lambda client: {"made": renewal.renew_all(client)},
     "read-quarantine": quarantine.read_item,
     "set-votes": _set_votes,

@@ -6,20 +6,18 @@ every new link and every link that was up before (clusterd/reconfig/trial.py).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import cast
 
 from clusterd.client import Client, ClientError, ConfigRefused, Failed, NotFound, OutcomeUnknown, Timeout
 from clusterd.config import device_section
 from clusterd.config.amend import Edit
 from clusterd.config.change_plan import ConfigChange, node_votes, plan_change, plan_votes
 from clusterd.config.draft import ConfigDraft
+from clusterd.control.responses.cluster import Reloaded
 from transport.errors import BadArgument
-
-if TYPE_CHECKING:
-    from clusterd.control.responses.cluster import Reloaded
 
 Waiting = Callable[[], AbstractContextManager[object]]
 """Returns the context in which a change waits for its confirmation, for example one that shows a countdown."""
@@ -27,6 +25,15 @@ MAX_TIMEOUT = 3600.0
 """The longest timeout that the daemon accepts, in seconds."""
 _ROLLBACK_TIME = 60.0
 """Seconds to wait for a rollback after the confirmation window. Disconnected nodes must first rejoin the others."""
+
+
+class Reconfigured(Reloaded, total=False):
+    """The outcome of a configuration change. confirmed: None if the nodes did not have to confirm it."""
+
+    confirmed: bool | None
+    diff: list[str]
+    dry_run: bool
+    steps: list[str]
 
 
 def change_config(client: Client, edit: Edit, dry_run: bool = False) -> None:
@@ -54,7 +61,7 @@ def preview_change(client: Client, change: ConfigChange) -> Reloaded:
     return client.configure(change.after.decode(), change.version, dry_run=True)
 
 
-def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcontext) -> dict[str, Any]:
+def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcontext) -> Reconfigured:
     """Activate a change on all nodes, and wait until they have confirmed it. Return the outcome.
 
     Raises the errors of Client.configure and `wait_for_confirmation`.
@@ -63,15 +70,16 @@ def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcont
     return wait_for_confirmation(client, active, waiting)
 
 
-def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Waiting) -> dict[str, Any]:
+def wait_for_confirmation(client: Client, active: Reloaded, waiting: Waiting) -> Reconfigured:
     """Wait until all nodes have confirmed the active change. Return `active` with the field `confirmed` added.
 
     active: the daemon's answer to the change. If the change needs no confirmation, `confirmed` is None.
 
     Raises Failed if the change was rolled back, and OutcomeUnknown if there is no outcome in time.
     """
+    outcome = cast("Reconfigured", {**active, "confirmed": None})
     if (window := active.get("confirm_s")) is None:
-        return {**active, "confirmed": None}
+        return outcome
     try:
         with waiting():
             ended = client.config_confirmed(min(window + _ROLLBACK_TIME, MAX_TIMEOUT))
@@ -81,7 +89,7 @@ def wait_for_confirmation(client: Client, active: Mapping[str, Any], waiting: Wa
     except KeyboardInterrupt:
         client.close()  # later requests must not wait behind the unanswered one
         raise
-    outcome = {**active, "confirmed": ended["confirmed"], "config_version": ended["config_version"]}
+    outcome |= {"confirmed": ended["confirmed"], "config_version": ended["config_version"]}
     if not ended["confirmed"]:
         cause = f": {'; '.join(ended['reasons'])}" if ended["reasons"] else " by `clusterctl config undo`"
         text = f"the change was rolled back on all nodes{cause}"

@@ -12,7 +12,7 @@ import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from cfs.io.discarded import read_contents
 from clusterd.client import Client, Conflict, Denied, Failed, NotFound
@@ -21,7 +21,33 @@ from transport.errors import WireError
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
-    from clusterd.control.responses.files import SetAside
+    from clusterd.control.responses.files import QuarantinedEntry, SetAside
+
+
+class Comparison(TypedDict):
+    """The entries of a quarantined item, each compared with the tree."""
+
+    id: str
+    entries: list[QuarantinedEntry]
+
+
+class QuarantinedFile(TypedDict):
+    """A quarantined file with its content. revision: None if it is from the tail of a log."""
+
+    path: str
+    revision: int | None
+    size: int
+    mtime: float
+    data: bytes
+
+
+class Copied(TypedDict):
+    """The result of copying quarantined files. files: their number. incomplete: the paths that were skipped."""
+
+    id: str
+    directory: str
+    files: int
+    incomplete: list[str]
 
 
 def find_folder(rows: list[SetAside], ident: str) -> Path:
@@ -64,10 +90,10 @@ def select_entries(found: dict[str, DiscardedEntry], paths: Sequence[str]) -> li
     return [*(chosen if paths else found).values()]
 
 
-def compare_entries(client: Client, ident: str, chosen: list[DiscardedEntry]) -> dict[str, Any]:
+def compare_entries(client: Client, ident: str, chosen: list[DiscardedEntry]) -> Comparison:
     """Describe quarantined entries, and whether the tree has the same version of each."""
     current = current_entries(client)
-    rows: list[dict[str, Any]] = [
+    rows: list[QuarantinedEntry] = [
         {
             "path": kept.path,
             "type": kept.type,
@@ -83,7 +109,7 @@ def compare_entries(client: Client, ident: str, chosen: list[DiscardedEntry]) ->
     return {"id": ident, "entries": rows}
 
 
-def read_file(found: dict[str, DiscardedEntry], path: str) -> dict[str, Any]:
+def read_file(found: dict[str, DiscardedEntry], path: str) -> QuarantinedFile:
     """Return a quarantined file with its content. Raises Conflict if it is not a file, and Failed if incomplete."""
     kept = found.get(path)
     if kept is None or kept.type != "file":
@@ -92,11 +118,11 @@ def read_file(found: dict[str, DiscardedEntry], path: str) -> dict[str, Any]:
         )
     if kept.data is None:
         raise Failed(f"{path}: the quarantined content is incomplete")
-    result = {"path": path, "revision": kept.revision, "size": kept.size, "mtime": kept.mtime / 1e9}
-    return {**result, "data": bytes(kept.data)}
+    data = bytes(kept.data)
+    return {"path": path, "revision": kept.revision, "size": kept.size, "mtime": kept.mtime / 1e9, "data": data}
 
 
-def read_item(client: Client, ident: str, path: str) -> dict[str, Any]:
+def read_item(client: Client, ident: str, path: str) -> Comparison | dict[str, str]:
     """List the entries of a quarantined item if `path` is "". Otherwise, return that file's content in base64."""
     folder = find_folder(client.discarded()["discarded"], ident)
     found, _ = read_folder(folder)
@@ -106,7 +132,7 @@ def read_item(client: Client, ident: str, path: str) -> dict[str, Any]:
     return {"data": base64.b64encode(read_file(found, path)["data"]).decode()}
 
 
-def copy_entries(ident: str, chosen: list[DiscardedEntry], root: Path) -> dict[str, Any]:
+def copy_entries(ident: str, chosen: list[DiscardedEntry], root: Path) -> Copied:
     """Copy entries to a new or empty local directory that only this user may read, because they may be secret."""
     files, parts = 0, list[str]()
     try:

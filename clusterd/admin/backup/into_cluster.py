@@ -3,18 +3,45 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypedDict
 
 from cfs.log.dropped_tail import DiscardedEntry
 from clusterd.admin.backup import restored_tree
+from clusterd.admin.backup.access import Revived
 from clusterd.admin.backup.archive import Backup
-from clusterd.admin.backup.origin import Origin
-from clusterd.admin.files.restoring import Restoration, exclusion_reason, find_revived
+from clusterd.admin.backup.origin import Origin, Verification
+from clusterd.admin.files.restoring import Restoration, RestoredEntry, exclusion_reason, find_revived
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.config import held_guests
 from clusterd.control.responses.files import Entry
 from clusterd.jobs.comparing import compare, current_entries
 from clusterd.paths import HELD_GUESTS, hold_path
+
+
+class PlannedEntry(TypedDict):
+    """An entry to restore. present: its state in the tree, `missing` or `other`."""
+
+    path: str
+    present: str
+
+
+class SkippedEntry(TypedDict):
+    """An entry that differs from the tree, and the reason why it is not restored."""
+
+    path: str
+    message: str
+
+
+class RestoredFiles(Verification):
+    """The result of a restore into the running cluster. entries: empty until the files are written."""
+
+    cluster: str
+    revision: int
+    plan: list[PlannedEntry]
+    entries: list[RestoredEntry]
+    held_guests: list[int]
+    revived: list[Revived]
+    skipped: list[SkippedEntry]
 
 
 class RestorePlan(NamedTuple):
@@ -27,7 +54,7 @@ class RestorePlan(NamedTuple):
     current: the tree at the time of the comparison. Later changes are never overwritten.
     """
 
-    result: dict[str, Any]
+    result: RestoredFiles
     total: int
     changed: list[DiscardedEntry]
     named: list[str]
@@ -60,15 +87,20 @@ def plan_restore(
     compared = {entry.path: compare(client, entry, current.get(entry.path)) for entry in chosen}
     skipped = {path: reason for path in compared if (reason := exclusion_reason(path, paths))}
     plan = {path: now for path, now in compared.items() if now != "same" and path not in skipped}
-    rows = [{"path": path, "present": now} for path, now in plan.items()]
     held = restored_tree.find_guests(path for path, now in plan.items() if now == "missing")
     held = sorted({*held} - {*restored_tree.find_guests(current)})
-    old = [path for path in skipped if compared[path] != "same"]
-    revived = find_revived(entry for entry in chosen if entry.path in plan)
-    result: dict[str, Any] = {"cluster": cluster, "revision": backup.revision, "plan": rows, "entries": []}
-    result |= {"held_guests": held, "revived": revived, **origin.to_json()}
-    result["skipped"] = [{"path": path, "message": skipped[path]} for path in old]
-    return RestorePlan(result, len(chosen), [entry for entry in chosen if entry.path in plan], paths, current)
+    changed = [entry for entry in chosen if entry.path in plan]
+    result: RestoredFiles = {
+        "cluster": cluster,
+        "revision": backup.revision,
+        "plan": [{"path": path, "present": now} for path, now in plan.items()],
+        "entries": [],
+        "held_guests": held,
+        "revived": find_revived(changed),
+        **origin.to_json(),
+        "skipped": [{"path": path, "message": why} for path, why in skipped.items() if compared[path] != "same"],
+    }
+    return RestorePlan(result, len(chosen), changed, paths, current)
 
 
 def restore_files(client: Client, plan: RestorePlan) -> Restoration:

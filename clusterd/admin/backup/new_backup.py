@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from clusterd.admin.backup import archive, encryption, restored_tree, saving, signing
 from clusterd.client import Client, Conflict, NoQuorum, UsageError
@@ -36,15 +36,34 @@ class Protection(NamedTuple):
     read_passphrase: Callable[[], str]
 
 
+class BackupInfo(TypedDict):
+    """The protection of a new backup. keys: the number of public keys. signer: a fingerprint, or None if unsigned."""
+
+    keys: int
+    warnings: list[str]
+    signer: str | None
+
+
+class BackupFile(BackupInfo):
+    """A backup on disk. files: the number of entries in it. size: in bytes. removed: the older backups deleted."""
+
+    file: str
+    cluster: str
+    revision: int
+    files: int
+    size: int
+    removed: list[str]
+
+
 class _Snapshot(NamedTuple):
     content: archive.Backup
     keys: list[Any]
     passphrase: str
-    signing_key: Any
+    signing_key: bytes
     warnings: list[str]
 
 
-def write_backup(client: Client, target: Path, protection: Protection, keep: int | None = None) -> dict[str, Any]:
+def write_backup(client: Client, target: Path, protection: Protection, keep: int | None = None) -> BackupFile:
     """Write a backup and check it. Raises Conflict if the file exists, Denied and UsageError.
 
     target: a new file, or a directory for dated files.
@@ -76,8 +95,8 @@ def write_backup(client: Client, target: Path, protection: Protection, keep: int
     }
 
 
-def export_backup(client: Client, protection: Protection) -> tuple[bytes, dict[str, Any]]:
-    """Return a backup, and the fields `keys`, `warnings` and `signer` of `write_backup`."""
+def export_backup(client: Client, protection: Protection) -> tuple[bytes, BackupInfo]:
+    """Return an encrypted backup, and how it is protected."""
     content, keys, passphrase, signing_key, warnings = _take_snapshot(client, protection)
     data = encryption.encrypt(archive.pack(content, signing_key), keys, passphrase)
     return data, {"keys": len(keys), "warnings": warnings, "signer": content.signer or None}

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypedDict
 
 from clusterd.admin.backup import archive, encryption, signing
 from clusterd.admin.backup.archive import Backup
 from clusterd.client import Client, Denied, UsageError
 
 _FORGED = "anybody who has the public key could have made it"
+
+
+class Verification(TypedDict):
+    """A backup's Origin, as part of the result of a restore."""
+
+    signer: str | None
+    verified: bool
 
 
 class Origin(NamedTuple):
@@ -22,7 +29,7 @@ class Origin(NamedTuple):
     signer: str
     doubt: str
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> Verification:
         return {"signer": self.signer or None, "verified": not self.doubt}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import cast
 
 from cfs.tree.entries import StateImage
 from clusterd.admin import create, discovery, guests, leave, storages
@@ -13,10 +13,11 @@ from clusterd.admin.backup import access, new_host, restored_tree
 from clusterd.admin.backup.access import Revived
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.backup.new_host import NewHost, OldArbiter
-from clusterd.admin.backup.origin import Origin
+from clusterd.admin.backup.origin import Origin, Verification
+from clusterd.admin.membership import Member
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.report import NextCommand, Recorder, Report
 from clusterd.admin.undo import resume
 from clusterd.auth import audit
 from clusterd.client import Client, Conflict, Failed, UsageError
@@ -30,6 +31,25 @@ _PROXMOX_STARTS = (
     "Proxmox VE ignores the hold; if the original may be running, first run: "
     "systemctl mask pve-guests pve-ha-lrm pve-ha-crm pvescheduler"
 )
+
+
+class RestoredCluster(Verification, total=False):
+    """The result of a restore on a new host. Only a dry run has the `text` of corosync.conf; it has no `pid`."""
+
+    cluster: str
+    node: Member
+    revived: list[Revived]
+    private_files: list[str]
+    omitted_settings: Sequence[str]
+    arbiter: str | None
+    held_guests: list[int]
+    next: list[NextCommand]
+    dry_run: bool
+    text: str
+    pid: int
+    systemd: bool
+    warnings: list[str]
+    steps: list[str]
 
 
 def check_no_cluster(paths: NodePaths) -> None:
@@ -66,10 +86,10 @@ def restore_cluster(
     name: str,
     links: Mapping[int, LinkAddress],
     *,
-    confirm: Callable[[dict[str, Any]], None],
+    confirm: Callable[[RestoredCluster], None],
     dry_run: bool,
     report: Report,
-) -> dict[str, Any]:
+) -> RestoredCluster:
     """Make this host the only node of the backup's cluster, and start it. Call `check_no_cluster` first.
 
     name:    the old node that this host replaces (`choose_node`).
@@ -78,8 +98,8 @@ def restore_cluster(
     """
     steps, held = Recorder(report), restored_tree.find_guests(backup.files)
     host = new_host.plan_host(backup, name, dict(links))
-    node = {"id": host.id, "name": host.name, "addresses": [*host.links.values()]}
-    result: dict[str, Any] = {"cluster": backup.cluster, "node": node, **origin.to_json()}
+    node: Member = {"id": host.id, "name": host.name, "addresses": [*host.links.values()]}
+    result = cast("RestoredCluster", {"cluster": backup.cluster, "node": node, **origin.to_json()})
     revived, private = _find_access(new_host.check_restore(paths, backup, host))
     result |= {"revived": revived, "private_files": private, "omitted_settings": host.omitted}
     arbiter = new_host.old_arbiter(backup)
@@ -128,7 +148,7 @@ def _join_some(texts: Sequence[str]) -> str:
     return ", ".join(text[:200] for text in texts[:_SHOWN]) + more
 
 
-def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[dict[str, str]]:
+def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[NextCommand]:
     """Return the commands that let the restored cluster take over from the original, each with its host and purpose."""
     rows = []
     if arbiter and not arbiter.signed_by_hand:

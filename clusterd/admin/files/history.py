@@ -4,29 +4,72 @@ from __future__ import annotations
 
 from difflib import unified_diff
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from clusterd.client import Client, NotFound, UsageError
+from clusterd.control.responses.files import PastChange, PastEntry
 
 if TYPE_CHECKING:
-    from clusterd.admin.files.restoring import Restoration
-    from clusterd.control.responses.files import PastEntry
+    from clusterd.admin.backup.access import Revived
+    from clusterd.admin.files.restoring import Restoration, RestoredEntry
 
 _NOW = 2**63 - 1
 
 
-def list_changes(client: Client, path: str, limit: int) -> dict[str, Any]:
+class NamedChange(PastChange):
+    """A change with the name of the node that made it; None if that is unknown."""
+
+    node: str | None
+
+
+class History(TypedDict):
+    """The fields of PastChanges, with the names of the nodes."""
+
+    path: str
+    revision: int
+    changes: list[NamedChange]
+    more: bool
+
+
+class Difference(TypedDict):
+    """A file's sizes in bytes (None if it is missing), and the unified diff of two versions (None if it is binary)."""
+
+    path: str
+    before: int | None
+    after: int | None
+    diff: str | None
+
+
+class Differences(TypedDict):
+    """The files that differ between `revision` and `to`, which is None for the current revision."""
+
+    path: str
+    revision: int
+    to: int | None
+    files: list[Difference]
+
+
+class RestoredVersion(TypedDict):
+    """The result of restoring a path as it was at a revision."""
+
+    path: str
+    revision: int
+    entries: list[RestoredEntry]
+    revived: list[Revived]
+
+
+def list_changes(client: Client, path: str, limit: int) -> History:
     """Return the latest changes at and below a path, each with the name of its node. Raises NotFound."""
     path = _plain(path)
     found = client.history(path, limit)
     names = {node["id"]: node["name"] for node in client.nodes()["nodes"]}
     if path and not found["changes"]:
         raise NotFound(f"{path}: no such entry, and this node has no record of one")
-    rows = [{**one, "node": names.get(one["writer"]) if one["writer"] else None} for one in found["changes"]]
-    return {**found, "changes": rows}
+    rows: list[NamedChange] = [{**one, "node": names.get(one["writer"] or 0)} for one in found["changes"]]
+    return {"path": found["path"], "revision": found["revision"], "changes": rows, "more": found["more"]}
 
 
-def compare_versions(client: Client, path: str, before: int | None, after: int | None) -> dict[str, Any]:
+def compare_versions(client: Client, path: str, before: int | None, after: int | None) -> Differences:
     """Return the files at and below a path that differ between two revisions. Raises NotFound.
 
     before: by default, the revision before the latest change.
@@ -48,13 +91,13 @@ def compare_versions(client: Client, path: str, before: int | None, after: int |
     return {"path": path, "revision": before, "to": after, "files": files}
 
 
-def format_differences(result: dict[str, Any]) -> str:
+def format_differences(result: Differences) -> str:
     """Return the result of `compare_versions` as a patch, with one line for each binary file."""
     texts = [one["diff"] if one["diff"] is not None else _describe_sizes(one) for one in result["files"]]
     return "".join(texts).removesuffix("\n") or "no differences"
 
 
-def restore_version(client: Client, path: str, revision: int | None) -> tuple[dict[str, Any], Restoration]:
+def restore_version(client: Client, path: str, revision: int | None) -> tuple[RestoredVersion, Restoration]:
     """Write an earlier version of a file or directory as a new one. Return the result, and its details.
 
     revision: None for the version before the entry was deleted. Raises UsageError if it has not been deleted.
@@ -85,7 +128,7 @@ def _find_last_version(client: Client, path: str, exists: bool) -> int:
     latest = list_changes(client, path, 1)["changes"][0]
     if latest["op"] != "rm":
         raise UsageError(f"{path} was not deleted, but moved or lost", hint)
-    return int(latest["revision"]) - 1
+    return latest["revision"] - 1
 
 
 def _plain(path: str) -> str:
@@ -107,19 +150,20 @@ def _by_present_name(path: str, entries: list[PastEntry]) -> dict[str, PastEntry
     return {path + entry["path"][len(then) :]: entry for entry in entries}
 
 
-def _compare(path: str, old: bytes | None, new: bytes | None, labels: tuple[str, str]) -> dict[str, Any]:
+def _compare(path: str, old: bytes | None, new: bytes | None, labels: tuple[str, str]) -> Difference:
     """Return a file's sizes and the unified diff of its two versions, or None instead if it is not a text file."""
-    sizes = {"path": path, "before": None if old is None else len(old), "after": None if new is None else len(new)}
+    sizes = [None if data is None else len(data) for data in (old, new)]
+    row = Difference(path=path, before=sizes[0], after=sizes[1], diff=None)
     try:
         before, after = ((data or b"").decode().splitlines(keepends=True) for data in (old, new))
     except UnicodeDecodeError:
-        return {**sizes, "diff": None}
+        return row
     names = ("/dev/null" if old is None else path, "/dev/null" if new is None else path)
     lines = unified_diff(before, after, *names, *labels)
     whole = (line if line.endswith("\n") else f"{line}\n\\ No newline at end of file\n" for line in lines)
-    return {**sizes, "diff": "".join(whole)}
+    return {**row, "diff": "".join(whole)}
 
 
-def _describe_sizes(row: dict[str, Any]) -> str:
+def _describe_sizes(row: Difference) -> str:
     before, after = ("missing" if size is None else f"{size} bytes" for size in (row["before"], row["after"]))
     return f"Binary file {row['path']} differs: {before}, {after}\n"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 from clusterd.admin.backup import access
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
@@ -31,19 +31,27 @@ RESULTS = {
 """Result of restoring an entry, as in `--json` -> the text shown to the user."""
 
 
+class RestoredEntry(TypedDict):
+    """The result of restoring one entry: a key of RESULTS, its revision in the tree, and why it was not restored."""
+
+    path: str
+    result: str
+    revision: int | None
+    message: str | None
+
+
 @dataclass(slots=True)
 class Restoration:
     """The entries to restore, and the results so far.
 
     named:     the paths given on the command line. Naming a directory does not count as naming the files in it.
     overwrite: replace files that differ in the tree.
-    rows:      path, result (a key of RESULTS), revision and message of each entry.
     """
 
     chosen: Sequence[DiscardedEntry]
     named: Sequence[str]
     overwrite: bool
-    rows: list[dict[str, Any]] = field(default_factory=list)
+    rows: list[RestoredEntry] = field(default_factory=list)
 
     def run(self, client: Client, current: Mapping[str, Entry]) -> None:
         """Restore the entries one by one. Continue if one is refused, but stop if nothing can be written.
@@ -55,13 +63,13 @@ class Restoration:
         for kept in self.chosen:
             if kept.type == "removed" and kept.path not in self.named:
                 continue
-            row: dict[str, Any] = {"path": kept.path, "result": "left_out", "revision": None, "message": None}
+            row: RestoredEntry = {"path": kept.path, "result": "left_out", "revision": None, "message": None}
             reason = exclusion_reason(kept.path, self.named)
             if kept.type == "removed":
                 reason = "the quarantined change is a removal"
             try:
                 if reason and _is_unchanged(client, kept, entry := current.get(kept.path)):
-                    row["result"], row["revision"] = "same", entry and entry["revision"]
+                    row["result"], row["revision"] = "same", entry["revision"] if entry else None
                 elif reason:
                     row["message"] = reason
                 else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TypedDict
 
 from clusterd.client import ClientError, Failed
 from clusterd.control.codes import OTHER_PROBLEM
@@ -24,6 +24,14 @@ class FileProblem(Problem):
     line: int | None
 
 
+class Conversion(TypedDict):
+    """A change that the import makes to a line of the configuration."""
+
+    file: str
+    line: int
+    message: str
+
+
 def describe(one: FileProblem, with_fix: bool = True) -> str:
     """Return a problem as `file:line: text (fix)`, without the parts that it lacks."""
     text = f"{one['file']}:{one['line']}: {one['text']}" if one["file"] else one["text"]
@@ -35,12 +43,12 @@ class Findings:
     """The result of a preparation.
 
     problems:    what prevents the change.
-    conversions: what the change does to the configuration, each with `file`, `line` and `message`.
+    conversions: what the change does to the configuration.
     warnings:    what works differently afterwards, or not at all.
     """
 
     problems: list[FileProblem] = field(default_factory=list)
-    conversions: list[dict[str, Any]] = field(default_factory=list)
+    conversions: list[Conversion] = field(default_factory=list)
     warnings: list[FileProblem] = field(default_factory=list)
     _kind: type[ClientError] = Failed  # of the first problem, which determines the exit status
     _unlisted: int = 0

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Collection
-from typing import Any, NamedTuple, Protocol
+from typing import NotRequired, Protocol
 
 from clusterd.admin import storages
 from clusterd.admin.importing import drive, progress
 from clusterd.admin.importing.channel import Channel
-from clusterd.admin.importing.findings import Findings, describe
+from clusterd.admin.importing.findings import Conversion, Findings, describe
 from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.lockstep import Stack
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.report import Changes, Outcome, Recorder, Report
 from clusterd.admin.undo import resume
 from clusterd.state.node_paths import NodePaths
 
@@ -37,16 +37,18 @@ class Operator(Protocol):
         """Ask a question, and raise ClientError unless the answer is yes. in_person: ask even if `confirmed`."""
 
 
-class Outcome(NamedTuple):
-    """The result of an import, and a one-sentence summary."""
+class StackChange(Changes):
+    """The result of an import or its undo. unchecked: in a dry run, the nodes that did not answer."""
 
-    result: dict[str, Any]
-    summary: str
+    cluster: str
+    stack: Stack
+    conversions: list[Conversion]
+    unchecked: NotRequired[list[str]]
 
 
 def change_stack(
     paths: NodePaths, target: Stack, without: Collection[str], operator: Operator, *, dry_run: bool, report: Report
-) -> Outcome:
+) -> Outcome[StackChange]:
     """Check this host, wait for the other nodes, and change the cluster stack together with them.
 
     without: names of nodes that are switched off.
@@ -67,10 +69,10 @@ def change_stack(
     assert prepared is not None
     changeover, channel = prepared
     cluster, names = changeover.config.cluster_name, [node.name for node in changeover.config.transport.nodes.values()]
-    result = {"cluster": cluster, "stack": target, "dry_run": dry_run, "conversions": findings.conversions}
+    result = StackChange(cluster=cluster, stack=target, dry_run=dry_run, conversions=findings.conversions, changed=[])
     plan = f"{cluster} ({', '.join(names)}) can move to {target}"
     if dry_run:
-        result |= {"changed": [], "warnings": recorder.warnings, "steps": [], "unchecked": unchecked}
+        result |= {"warnings": recorder.warnings, "steps": [], "unchecked": unchecked}
         if changeover.is_cleared():
             plan = f"this host already uses {target}" + ", but its change is incomplete" * changeover.interrupted
         elif unchecked:

@@ -57,21 +57,21 @@ def list_(ui: Terminal) -> None:
     from clusterd.admin.accounts import list_tokens
 
     with ui.client() as client:
-        result = list_tokens(client)
+        tokens = list_tokens(client)
 
     def human() -> Any:
         from clusterd.cli.render import new_table
 
-        if not result["tokens"]:
+        if not tokens:
             return "no API tokens"
         table = new_table(*((title, "left") for title in ("Token", "Role", "Created by", "Created", "Expires")))
-        for token in result["tokens"]:
+        for token in tokens:
             end = _date(token["expires"]) if token["expires"] else "never"
             expires = f"{end} (expired)" if token["expired"] else end
             table.add_row(token["name"], token["role"], printable(token["by"]), _date(token["created"]), expires)
         return table
 
-    ui.print_answer(result, human)
+    ui.print_answer({"tokens": tokens}, human)
 
 
 @command

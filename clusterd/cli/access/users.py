@@ -19,6 +19,7 @@ from clusterd.cli.values import Value, one_of
 from clusterd.client import Denied, UsageError
 
 if TYPE_CHECKING:
+    from clusterd.admin.report import Changes
     from clusterd.auth.totp import Factor
 
 _TRIES = 3
@@ -66,18 +67,18 @@ def list_(ui: Terminal) -> None:
     from clusterd.admin.accounts import list_users
 
     with ui.client() as client:
-        result = list_users(client)
+        users = list_users(client)
 
     def human() -> Any:
         from clusterd.cli.render import new_table
 
         table = new_table(("User", "left"), ("Role", "left"), ("Second factor", "left"))
-        for user in result["users"]:
+        for user in users:
             role = user["role"] or "none: the record is damaged"
             table.add_row(user["name"], role, "TOTP" if user["totp"] else "none")
         return table
 
-    ui.print_answer(result, human)
+    ui.print_answer({"users": users}, human)
 
 
 @command
@@ -144,7 +145,7 @@ def remove(ui: Terminal, name: str, dry_run: bool) -> None:
     print_change(ui, result, f"user {name} is already removed; nothing was changed")
 
 
-def print_change(ui: Terminal, result: dict[str, Any], already: str = "") -> None:
+def print_change(ui: Terminal, result: Changes, already: str = "") -> None:
     """Print the lines in `result["changed"]`, or the text `already` if nothing was changed."""
     ui.print_answer(result, lambda: "\n".join(result["changed"]) or already)
 

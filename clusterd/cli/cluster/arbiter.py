@@ -18,8 +18,8 @@ from clusterd.text import printable
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from clusterd.admin.arbiter import Outcome
     from clusterd.admin.quorum_device import Arbiter
+    from clusterd.admin.report import Changes, Outcome
 
 
 def _tie_breaker(text: str) -> str:
@@ -134,5 +134,5 @@ def remove(ui: Terminal, yes: bool, dry_run: bool) -> None:
         )
 
 
-def _print(ui: Terminal, outcome: Outcome) -> None:
+def _print(ui: Terminal, outcome: Outcome[Changes]) -> None:
     ui.print_answer(outcome.result, lambda: "\n".join(map(printable, outcome.summary.split("\n"))))

@@ -52,7 +52,7 @@ def backup(
         if file == "-":
             data, result = new_backup.export_backup(client, protection)
         else:
-            result = new_backup.write_backup(client, Path(file), protection, keep)
+            result = written = new_backup.write_backup(client, Path(file), protection, keep)
     for warning in result["warnings"]:
         print_error(warning)
     signed = f"signed by {result['signer']}" if result["signer"] else _UNSIGNED
@@ -62,7 +62,7 @@ def backup(
             print_error(signed)
         return
     how = f"for {plural(result['keys'], 'public key')}" if result["keys"] else "with the passphrase"
-    content = f"cluster {result['cluster']} at revision {result['revision']}, {result['size']} bytes"
-    text = printable(f"{result['file']}: {content}, encrypted {how}, checked")
+    content = f"cluster {written['cluster']} at revision {written['revision']}, {written['size']} bytes"
+    text = printable(f"{written['file']}: {content}, encrypted {how}, checked")
     note = "; note this fingerprint for a restore on a new host" if result["signer"] else ""
     ui.print_answer(result, lambda: f"{text}\n{signed}{note}" if result["keys"] else text)

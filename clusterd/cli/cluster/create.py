@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -17,6 +17,7 @@ from clusterd.cli.values import Value, number
 
 if TYPE_CHECKING:
     from clusterd.admin.membership import NodeOptions
+    from clusterd.admin.new_cluster import Creation
     from clusterd.host.interfaces import InterfaceAddress
 
 
@@ -95,7 +96,7 @@ def _ask_for_address(reason: str, choices: Sequence[InterfaceAddress]) -> str:
     return ""
 
 
-def _describe(cluster: str, result: Mapping[str, Any]) -> str:
+def _describe(cluster: str, result: Creation) -> str:
     if result.get("exists"):
         already = f"{result['node']['name']} is already a member of cluster {cluster}"
         return already if result["steps"] else f"{already}; nothing was changed"

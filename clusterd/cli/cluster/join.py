@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,7 +16,7 @@ from clusterd.client import Denied, UsageError
 
 if TYPE_CHECKING:
     from clusterd.admin.join_info import JoinInfo
-    from clusterd.admin.membership import NodeOptions
+    from clusterd.admin.membership import Membership, NodeOptions
     from clusterd.admin.names import LinkAddress
 
 _COPY_TOKEN = "copy the whole token from `clusterctl node invite`"
@@ -85,7 +85,7 @@ def join_here(
     ui.print_answer(result, lambda: _describe(result))
 
 
-def _describe(result: Mapping[str, Any]) -> str:
+def _describe(result: Membership) -> str:
     name, cluster = result["node"]["name"], result["cluster"]
     if not result["changed"]:
         return f"{name} is already a member of cluster {cluster}; nothing was changed"

@@ -72,7 +72,7 @@ def leave(
         if not result["changed"]:
             return "this host is already standalone; nothing was changed"
         if dry_run:
-            return str(result["changed"][0])
+            return result["changed"][0]
         lines = ["", f"{name} is standalone now. To add it to a cluster, run: clusterctl join ADDR"]
         if others:
             shown = join_first([f"nodes/{other}" for other in others], 4)

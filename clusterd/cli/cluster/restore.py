@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -21,8 +21,9 @@ from clusterd.text import join_first, printable
 
 if TYPE_CHECKING:
     from clusterd.admin.backup.archive import Backup
-    from clusterd.admin.backup.into_cluster import RestorePlan
+    from clusterd.admin.backup.into_cluster import RestoredFiles, RestorePlan
     from clusterd.admin.backup.origin import Origin
+    from clusterd.admin.backup.restored_cluster import RestoredCluster
     from clusterd.client import Client
 
 
@@ -163,7 +164,7 @@ def _restore_files(ui: Terminal, client: Client, plan: RestorePlan, dry_run: boo
     return done.status
 
 
-def _describe_plan(plan: dict[str, Any]) -> Iterator[str]:
+def _describe_plan(plan: RestoredFiles) -> Iterator[str]:
     from clusterd.admin.backup import access
 
     yield from (f"{'replace' if row['present'] == 'other' else 'create'}  {row['path']}" for row in plan["plan"])
@@ -182,12 +183,12 @@ def _ask_name(question: str) -> str:
     return sys.stdin.readline().strip()
 
 
-def _describe_host(result: dict[str, Any], date: str) -> str:
+def _describe_host(result: RestoredCluster, date: str) -> str:
     name, addresses = result["node"]["name"], ", ".join(result["node"]["addresses"])
     return f"host becomes {name} ({addresses}), the only node of {result['cluster']}, as of {date}"
 
 
-def _describe_cluster(result: dict[str, Any]) -> list[str]:
+def _describe_cluster(result: RestoredCluster) -> list[str]:
     lines = [
         "",
         f"Cluster {result['cluster']} is running with one node, {result['node']['name']}. Add the others:",

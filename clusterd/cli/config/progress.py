@@ -6,9 +6,9 @@ import inspect
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from clusterd.admin.summaries import describe_effect
 from clusterd.cli.output import styled, write
@@ -19,6 +19,7 @@ from clusterd.text import printable
 if TYPE_CHECKING:
     from clusterd.control.responses.cluster import Reloaded
     from clusterd.control.responses.status import Status
+    from clusterd.jobs.config_edit import Reconfigured
 
 _CONFIRMED = (
     "Prints a diff, then applies the change to all nodes at the same time. The change is rolled back unless all "
@@ -34,7 +35,7 @@ def confirmed_change(function: Callable[..., None]) -> Callable[..., None]:
     return function
 
 
-def run_change(ui: Terminal, workflow: Callable[..., Mapping[str, Any]]) -> None:
+def run_change(ui: Terminal, workflow: Callable[..., Reconfigured]) -> None:
     """Run a workflow of clusterd/admin/reconfigure.py with a client and a report, and print its result."""
     with ui.client() as client:
         result = workflow(client, report=ChangeProgress(ui))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,6 +14,10 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, Value, completion_client
 from clusterd.client import UsageError
 from clusterd.text import plural, printable
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.files import QuarantinedEntry, SetAside
+    from clusterd.jobs.quarantine import Copied
 
 _HELP = "clusterctl fs discarded --help"
 
@@ -95,13 +99,13 @@ def discarded(
     return 0
 
 
-def _render_items(rows: list[Any]) -> Any:
+def _render_items(rows: list[SetAside]) -> Any:
     from clusterd.cli import render
 
     return render.quarantine(rows) if rows else "nothing is quarantined"
 
 
-def _render_entries(rows: list[dict[str, Any]]) -> Any:
+def _render_entries(rows: list[QuarantinedEntry]) -> Any:
     from clusterd.cli import render
 
     different = [row for row in rows if row["present"] != "same"]
@@ -110,7 +114,7 @@ def _render_entries(rows: list[dict[str, Any]]) -> Any:
     return render.quarantined_entries(different, footer) if different else footer or "empty"
 
 
-def _describe_copy(result: dict[str, Any]) -> str:
+def _describe_copy(result: Copied) -> str:
     lines = [f"{plural(result['files'], 'file')} copied to {result['directory']}"]
     lines += [f"{path}  skipped: its content is incomplete" for path in result["incomplete"]]
     return "\n".join(map(printable, lines))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from rich.console import Group, RenderableType
 from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
+from clusterd.admin.network_check import Finding
 from clusterd.control.responses.network import ProbeRow
 from clusterd.text import format_milliseconds, format_percent, printable
 
@@ -23,7 +23,7 @@ _SUMMARY = {
 _NOT_LISTENING = "Some hosts could not be measured, because clusterd is not running there."
 
 
-def measurements(rows: Sequence[ProbeRow], findings: Sequence[dict[str, Any]], fit: str) -> RenderableType:
+def measurements(rows: Sequence[ProbeRow], findings: Sequence[Finding], fit: str) -> RenderableType:
     """Return a table with one row per path, sorted by link, followed by the findings and a summary."""
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
     for name in ("Link", "To", "Address"):
@@ -45,7 +45,7 @@ def measurements(rows: Sequence[ProbeRow], findings: Sequence[dict[str, Any]], f
     return Group(*lines, Text(""), Text(summary, _COLORS[fit]))
 
 
-def _only_refused(rows: Sequence[ProbeRow], findings: Sequence[dict[str, Any]]) -> bool:
+def _only_refused(rows: Sequence[ProbeRow], findings: Sequence[Finding]) -> bool:
     """Return True if the only problems are hosts that refuse the packets because no process is listening there."""
     refused = {(row["link"], row["name"]) for row in rows if row["state"] == "refused"}
     bad = {(finding["link"], name) for finding in findings if finding["level"] == "bad" for name in finding["nodes"]}

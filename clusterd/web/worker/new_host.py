@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from clusterd.admin import join_info, new_cluster, new_node
 from clusterd.admin.membership import NodeOptions
@@ -17,10 +17,11 @@ from clusterd.web.new_host.host_requests import Create, Join, read_request
 if TYPE_CHECKING:
     from collections.abc import Collection
 
+    from clusterd.admin.report import Changes
     from clusterd.web.worker.job import Job
 
 
-def set_up_host(job: Job) -> dict[str, Any]:
+def set_up_host(job: Job) -> Changes:
     """Run the request's workflow on this host's default files."""
     request, paths = read_request(job.order.secret.encode()), node_paths(None, None, job.client.path)
     assert isinstance(request, Create | Join)
@@ -31,10 +32,10 @@ def set_up_host(job: Job) -> dict[str, Any]:
         member = join_info.decode(request.member)
         member = member._replace(fingerprint=request.fingerprint or member.fingerprint)
         answers = _Answers(request)
-        result = new_node.join_cluster(paths, member, node, answers, force=request.force, dry_run=dry_run, report=job)
-        state = "is already in" if not result["changed"] else "would join" if dry_run else "is now a member of"
-        job.note(f"{result['node']['name']} {state} cluster {result['cluster']}")
-        return result
+        joined = new_node.join_cluster(paths, member, node, answers, force=request.force, dry_run=dry_run, report=job)
+        state = "is already in" if not joined["changed"] else "would join" if dry_run else "is now a member of"
+        job.note(f"{joined['node']['name']} {state} cluster {joined['cluster']}")
+        return joined
 
     def get_password(known_names: Collection[str], is_new: bool) -> str:
         if request.password and (weakness := find_weakness(request.password, known_names)):

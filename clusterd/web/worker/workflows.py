@@ -14,6 +14,7 @@ from clusterd.admin import names
 from clusterd.client import UsageError
 
 if TYPE_CHECKING:
+    from clusterd.admin.report import Changes
     from clusterd.auth.credentials import Role
     from clusterd.web.worker.job import Job
 
@@ -210,7 +211,7 @@ def _list_accounts(job: Job) -> Result:
     """Return the users and the API tokens."""
     from clusterd.admin import accounts
 
-    return accounts.list_users(job.client) | accounts.list_tokens(job.client)
+    return {"users": accounts.list_users(job.client), "tokens": accounts.list_tokens(job.client)}
 
 
 @_workflow("user add", "user password", "user reset-totp", "user remove", "api-token remove")
@@ -219,7 +220,7 @@ def _change_account(job: Job) -> Result:
 
     name = job.parse("NAME", accounts.parse_name)
     password = partial(job.read_new_password, (name,))
-    changes: dict[str, Callable[..., dict[str, Any]]] = {
+    changes: dict[str, Callable[..., Changes]] = {
         "user add": partial(accounts.add_user, role=_read_role(job), read_password=password),
         "user password": partial(accounts.set_password, read_password=password),
         "user reset-totp": accounts.reset_totp,
