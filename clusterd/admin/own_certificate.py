@@ -66,6 +66,7 @@ def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, 
     done = f"the own certificate of {name} {'would be' if dry_run else 'was'} set"
     changed = [done] if install(client, name, pair, dry_run) else []
     own, warnings = describe(pair.certificate), find_warnings(pair, name, now)
+    assert own is not None  # `parse_pair` has read all its fields
     return {"node": name, "own": own, "changed": changed, "dry_run": dry_run, "warnings": warnings}
 
 
@@ -110,6 +111,13 @@ def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:
         b"".join(one.public_bytes(Encoding.PEM) for one in found),
         private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
     )
+    try:
+        for one in found:  # the names are parsed only when they are read
+            _name(one.subject), _name(one.issuer)
+    except (ValueError, TypeError):
+        raise UsageError(
+            "a certificate in CHAIN has a name that cannot be read", "ask its issuer for names in UTF-8"
+        ) from None
     _check_chain(found)
     try:
         load_own_certificate(pair.certificate, pair.key)

@@ -132,7 +132,7 @@ def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: C
     config_edit.change_votes(client, found["id"], votes, apply, dry_run)
     if not results:  # a dry run whose first step concerns the quorum device
         report.note(f"The quorum device stands by until {describe(votes)}.")
-        return {**_describe_unchanged(client, dry_run), "changed": [describe(votes)]}
+        return {**describe_unchanged(client, dry_run), "changed": [describe(votes)]}
     if dry_run and abs(votes - present) > 1:
         report.note(f"The next steps change one vote at a time, until {found['name']} has {votes}.")
     return results[-1]
@@ -236,14 +236,15 @@ def _report_done(result: Reconfigured, report: Report, done: str) -> Reconfigure
 
 def _report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done: str, already: str) -> Reconfigured:
     """Return the result for a value that is already set. If the last change is unconfirmed, wait for its outcome."""
-    result = _describe_unchanged(client, dry_run)
+    result = describe_unchanged(client, dry_run)
     if result["confirm_s"] is not None and not dry_run:
         return _report_done(config_edit.wait_for_confirmation(client, result, partial(_waiting, report)), report, done)
     report(f"{already}; nothing was changed")
     return result
 
 
-def _describe_unchanged(client: Client, dry_run: bool) -> Reconfigured:
+def describe_unchanged(client: Client, dry_run: bool) -> Reconfigured:
+    """Return the result of a change that leaves the active configuration as it is."""
     cluster = client.status()["cluster"]
     trial = cluster.get("trial")
     return {

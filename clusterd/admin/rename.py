@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from clusterd.admin import discovery
 from clusterd.admin.node_lookup import find_node
-from clusterd.admin.reconfigure import ChangeReport, apply_change
+from clusterd.admin.reconfigure import ChangeReport, apply_change, describe_unchanged
 from clusterd.admin.report import Recorder, Report
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NotFound, UsageError
 from clusterd.config import amend
@@ -39,16 +39,16 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
     wanted: the node's name, id or address.
     Raises Conflict if the new name belongs to another node or has files, and the errors of `apply_change`.
     """
-    result: Reconfigured = {"dry_run": dry_run}
     names = {node["name"]: node["id"] for node in client.nodes()["nodes"]}
     if new not in names:
         node = find_node(client, wanted)
-        old: str | None = node["name"]
-        _check_no_files(client, node["name"], new)
+        old = node["name"]
+        _check_no_files(client, old, new)
         result = _change_name(client, node, new, dry_run, report)
+    elif interrupted := _find_interrupted(client, wanted, new, names):
+        old = interrupted
+        result = describe_unchanged(client, dry_run) | {"changed": [f"{old} was renamed to {new}"]}
     else:
-        old = _find_interrupted(client, wanted, new, names)
-    if old is None:
         edit = partial(amend.set_node, node=names[new], key="name", text=new)
         already = f"{new} is already the name of a node, and no other node is called {wanted}"
         return {**apply_change(client, edit, dry_run, report, f"{wanted} was renamed to {new}", already), "steps": []}

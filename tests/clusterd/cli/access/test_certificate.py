@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 from collections.abc import Callable
 from pathlib import Path
@@ -27,6 +28,10 @@ ENCRYPTED = serialization.load_pem_private_key(OWN.key, None).private_bytes(
     serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"secret")
 )
 EXPIRED = issue("n1", days_left=-1)
+# The issuer's name becomes a TeletexString in Latin-1, which OpenSSL can read, but `cryptography` cannot.
+LATIN = re.sub(
+    rb"(?s)(\x55\x04\x03)\x0c(.).", b"\\1\x14\\2\xdc", ssl.PEM_cert_to_DER_cert(CLUSTER.certificate.decode()), count=1
+)
 
 
 @pytest.fixture
@@ -69,6 +74,7 @@ def test_a_restore_skips_both_files_unless_they_are_named():
         (CertificatePair(OWN.certificate + AUTHORITY.certificate, OWN.key), "chain is broken"),
         (issue("10.0.0.1"), "no host name"),
         (EXPIRED, "expired on"),
+        (CertificatePair(ssl.DER_cert_to_PEM_cert(LATIN).encode(), CLUSTER.key), "name that cannot be read"),
     ],
 )
 def test_an_unusable_pair_is_refused(ctl: Ctl, node: ServedNode, tmp_path: Path, pair: CertificatePair, reason: str):

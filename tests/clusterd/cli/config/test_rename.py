@@ -52,6 +52,14 @@ def test_interrupted_renaming_is_completed(ctl: Ctl, node: ServedNode) -> None:
     assert "nodes/n1/qemu-server/100.conf" in node.backend.tree and RENAMING not in node.backend.tree
 
 
+def test_completed_renaming_has_the_fields_of_a_change(ctl: Ctl) -> None:
+    ctl("fs", "mkdir", "priv")
+    ctl("fs", "put", RENAMING, stdin=b"n0\nn1\n")
+    completed, repeated = (ctl("node", "rename", "n0", "n1", "--json").json for _ in range(2))
+    assert completed.keys() == repeated.keys()
+    assert (completed["changed"], repeated["changed"]) == (["n0 was renamed to n1"], [])
+
+
 def test_refused_renaming_leaves_no_record(ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the record remained, certificates for the new name would outlast the node's removal."""
 
