@@ -13,7 +13,8 @@ from clusterd.admin import guests, new_config
 from clusterd.admin.importing import old_config, programs
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
-from clusterd.admin.processes.service import ReportStep, Started
+from clusterd.admin.processes.service import Started
+from clusterd.admin.report import ReportStep
 from clusterd.auth import audit, password, totp
 from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
 from clusterd.config import authkey

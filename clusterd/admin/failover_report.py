@@ -128,12 +128,9 @@ class FailoverReport:
             configured = any(path.endswith(".knet_ping_timeout") for path in self.config.flat)
             timeout = f"{self.links[0].ping_timeout:.2f} s{'' if configured else ' by default'}"
             lines.append(f"knet_ping_timeout ({timeout}) sets how soon a link is considered down")
-        lines.append(f"a node whose last link fails is excluded like a failed node, after {self._detection:.2f} s")
+        detection = detection_time(self.totem)
+        lines.append(f"a node whose last link fails is excluded like a failed node, after {detection:.2f} s")
         return lines
-
-    @property
-    def _detection(self) -> float:
-        return detection_time(self.totem)
 
     def _peers(self) -> dict[int, list[Link]]:
         peers: dict[int, list[Link]] = {}

@@ -20,6 +20,7 @@ from clusterd.config.defaults import WEB_PORT
 from clusterd.host import proxmox
 from clusterd.host.connecting import CONNECT_TIMEOUT, connect_within, connection_error, open_connection
 from clusterd.host.deadlines import call_within
+from clusterd.host.tls import unverified_context
 
 TIMEOUT = 40.0
 """Seconds within which a reply must arrive. The members may first have to agree on a configuration change."""
@@ -36,7 +37,8 @@ class _Connection(http.client.HTTPConnection):
 
     def connect(self) -> None:
         super().connect()
-        self.sock = _context().wrap_socket(self.sock)
+        # HttpsClient checks the fingerprint, because this host does not have the cluster's authority yet.
+        self.sock = unverified_context().wrap_socket(self.sock)
 
 
 class HttpsClient:
@@ -168,15 +170,3 @@ def trust_fingerprint(fingerprint: str) -> Trust:
     if len(wanted) != 64 or any(letter not in "0123456789ABCDEF" for letter in wanted):
         raise UsageError("a fingerprint has 32 pairs of hex digits", "copy it from `clusterctl join-info` on a member")
     return lambda found: found.replace(":", "") == wanted
-
-
-def _context() -> ssl.SSLContext:
-    """Return a TLS context that accepts any certificate.
-
-    HttpsClient checks the fingerprint instead, because this host does not have the cluster's authority yet.
-    """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context

@@ -27,7 +27,8 @@ from clusterd.admin import addresses, create
 from clusterd.admin.https_client import HttpsClient
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
-from clusterd.admin.processes.service import ReportStep, Started
+from clusterd.admin.processes.service import Started
+from clusterd.admin.report import ReportStep
 from clusterd.admin.undo import guard
 from clusterd.auth import audit, tokens
 from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Denied, Failed, NotFound, UsageError

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from cfs.limits import DEVICE_LEVEL
+from clusterd.admin.report import ReportStep
 from clusterd.admin.undo import guard
 from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import device_section
@@ -30,7 +31,7 @@ from clusterd.health.running_version import RunningVersion
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import arbiter_enrollment
 from clusterd.jobs.arbiter_key import node_keys, read_credentials, renew_key, write_credentials
-from clusterd.jobs.config_edit import change_config, change_device_votes, check_node_change
+from clusterd.jobs.config_edit import change_config, change_device_votes, check_node_change, read_draft
 from clusterd.text import join_names
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT
@@ -45,8 +46,6 @@ _FAR = 0.5
 """A round trip of this many seconds noticeably delays a failover."""
 _MAX_CERTIFICATE = 4096  # bytes
 _STORED = "the arbiter has stored the cluster's key"
-
-ReportStep = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +113,7 @@ def check_options(client: Client, status: Status, arbiter: Arbiter) -> None:
     breaker, nodes = arbiter.tie_breaker or "", [str(node["id"]) for node in status["nodes"]]
     if breaker.isdigit() and breaker not in nodes:
         raise UsageError(f"--tie-breaker: no node has the id {breaker}", f"the nodes have {join_names(nodes)}")
-    if not _has_keys(ConfigDraft(client.config_text()["text"].encode()), arbiter):
+    if not _has_keys(read_draft(client), arbiter):
         check_node_change(client, partial(device_section.set_arbiter, keys=arbiter.keys))
 
 
@@ -208,7 +207,7 @@ def set_up(
 
     credentials: None to keep the cluster's key.
     """
-    before = ConfigDraft(client.config_text()["text"].encode())
+    before = read_draft(client)
     had, revision = read_credentials(client)
     new = credentials if credentials != had else None
     is_provisional = new is not None and new.provisional

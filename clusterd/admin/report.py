@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Generic, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
 
 _Result_co = TypeVar("_Result_co", covariant=True)
+
+ReportStep = Callable[[str], None]
+"""Called with one sentence for each completed step."""
 
 
 class Changes(TypedDict):

@@ -6,11 +6,11 @@ That happens during an installation, join, import or restore. Debian's package r
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable
 from functools import partial
 
 from cfs.io.database import DatabaseDamaged
 from clusterd.admin import create
+from clusterd.admin.report import ReportStep
 from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import extensions
@@ -18,10 +18,8 @@ from clusterd.paths import STORAGES
 from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths, node_paths
 
-Report = Callable[[str], None]
 
-
-def allow_configured(paths: NodePaths, report: Report, warn: Report, *, only_first: bool = False) -> None:
+def allow_configured(paths: NodePaths, report: ReportStep, warn: ReportStep, *, only_first: bool = False) -> None:
     """Allow guests on this host to use the configured storages, and report each storage. A failure is only a warning.
 
     only_first: do nothing if this host already has an allow list.

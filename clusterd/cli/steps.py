@@ -6,14 +6,9 @@ import sys
 from collections.abc import Callable
 
 from clusterd.cli.output import for_terminal
-from clusterd.client import Client, Failed, UsageError
+from clusterd.client import Failed, UsageError
 
 MAX_PASSWORD = 128  # characters
-
-
-def check_may_change(client: Client) -> None:
-    """Raise Denied if the user may not change the cluster. Call this before any prompt."""
-    client.connect().check_change({})
 
 
 def read_secret(path: str) -> str:

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from clusterd.auth import certificates, tokens
 from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.host.connecting import connection_error, open_connection
-from clusterd.host.tls import WRONG_TIME, client_context
+from clusterd.host.tls import WRONG_TIME, client_context, unverified_context
 from quorum.device.credentials import SERVER_NAME, DeviceCredentials
 from quorum.device.frames import FrameSplitter
 from quorum.device.types import Stage
@@ -191,11 +191,7 @@ def _receive(connection: socket.socket, expected: MessageKind) -> Message:
 def _context(permission: str | DeviceCredentials) -> ssl.SSLContext:
     if isinstance(permission, DeviceCredentials):
         return client_context(permission.authority, permission.key + permission.certificate)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # the fingerprint is checked instead
-    return context
+    return unverified_context()  # the fingerprint is checked instead
 
 
 def _check_fingerprint(secured: ssl.SSLSocket, token: str, host: str) -> None:

@@ -30,7 +30,8 @@ from clusterd.admin.join import find_address_near
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
-from clusterd.admin.processes.service import ReportStep, Started
+from clusterd.admin.processes.service import Started
+from clusterd.admin.report import ReportStep
 from clusterd.admin.undo import guard
 from clusterd.client import Conflict, Denied, Failed
 from clusterd.config import amend, authkey, device_section

@@ -10,7 +10,7 @@ from typing import Any
 from clusterd.admin.backup import archive, encryption, new_host, restored_tree
 from clusterd.admin.backup.archive import Backup
 from clusterd.client import ClientError, Failed
-from transport.io.files import write_durably
+from transport.io.files import sync_directory, write_durably
 
 
 def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: str, signing_key: bytes) -> int:
@@ -31,7 +31,7 @@ def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: s
         new_host.old_nodes(found)
         restored_tree.build_tree(found)
         unchecked.replace(target)
-        _sync_folder(target.parent)  # before older backups are deleted
+        sync_directory(target.parent)  # before older backups are deleted
     except ClientError as error:
         text = f"{target}: the new backup is unusable, and was deleted: {error.message}"
         raise Failed(text, "older backups were kept; check that disk, or back up to another one") from None
@@ -49,11 +49,3 @@ def _read_from_disk(path: Path) -> bytes:
     with path.open("rb") as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         return file.read()
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

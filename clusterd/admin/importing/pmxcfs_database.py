@@ -27,6 +27,7 @@ from clusterd.admin.importing.findings import Findings
 from clusterd.client import Failed
 from clusterd.paths import CONFIGURATION
 from transport.ids import MAX_NODE_ID
+from transport.io.files import sync_directory
 
 PATH = Path("/var/lib/pve-cluster/config.db")
 _NANOSECONDS = 10**9
@@ -204,11 +205,7 @@ def write_entries(path: Path, revision: int, entries: Iterable[Entry]) -> None:
         old.unlink(missing_ok=True)
         os.link(path, old)
     new.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    sync_directory(path.parent)
 
 
 @contextlib.contextmanager

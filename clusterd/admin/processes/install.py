@@ -17,7 +17,8 @@ from pathlib import Path
 
 import clusterd
 from clusterd.admin.processes import replaced_units
-from clusterd.admin.processes.service import ReportStep, has_systemd, systemctl
+from clusterd.admin.processes.service import has_systemd, systemctl
+from clusterd.admin.report import ReportStep
 from clusterd.auth.credentials import WEB_USER
 from clusterd.client import Failed, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -89,7 +90,7 @@ def install(
         report(f"{DEFAULT_CONFIG.parent} and {DEFAULT_STATE} now belong to {USER}")
     _commands(target, programs, report)
     for path, text in _texts(target, scripts):
-        _write(target.at(path), text)
+        replaced_units.write_file(target.at(path), text)
     pages(str(target.at(target.prefix / "share/man")), programs)
     report(f"installed manual pages and completion for {', '.join(scripts)} in {target.prefix}/share")
     report(f"installed alert rules for Prometheus and a dashboard for Grafana in {target.prefix / SHARED}")
@@ -247,14 +248,6 @@ def _units() -> list[Path]:
         for path in replaced_units.unit_folder().iterdir()
         if path.suffix in (".service", ".socket", ".timer") and path.name not in (ARBITER_UNIT, *replaced_units.UNITS)
     )
-
-
-def _write(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    new = path.with_name(f".{path.name}.new")
-    new.write_text(text)
-    new.chmod(0o644)
-    new.replace(path)
 
 
 def _run(*command: str) -> None:

@@ -54,14 +54,19 @@ def replace_units() -> list[str]:
             _systemctl("stop", name)
         elif _IN_USE[name].exists():
             continue
-        FOLDER.mkdir(parents=True, exist_ok=True)  # missing in a container without systemd
-        new = path.with_name(f".{name}.new")
-        new.write_text(text)
-        new.chmod(0o644)
-        new.replace(path)
+        write_file(path, text)
         changed.append(name)
     _reload(changed)
     return changed
+
+
+def write_file(path: Path, text: str) -> None:
+    """Atomically write a unit, or another installed file that all users may read. Raises OSError."""
+    path.parent.mkdir(parents=True, exist_ok=True)  # FOLDER is missing in a container without systemd
+    new = path.with_name(f".{path.name}.new")
+    new.write_text(text)
+    new.chmod(0o644)
+    new.replace(path)
 
 
 def start_enabled() -> None:

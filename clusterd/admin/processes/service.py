@@ -22,9 +22,6 @@ from clusterd.host.program import module_command
 from clusterd.host.waiting import Deadline, wait_until
 from clusterd.state.node_paths import NodePaths
 
-ReportStep = Callable[[str], None]
-"""Called with one sentence for each completed step."""
-
 UNITS = ("clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall")
 MOUNT = Path("/etc/pve")
 START_TIMEOUT = 30.0

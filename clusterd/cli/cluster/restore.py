@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 import click
 
 from clusterd.admin import names
-from clusterd.cli import options
+from clusterd.cli import options, steps
 from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import read_content
 from clusterd.cli.output import print_error
@@ -99,7 +98,7 @@ def restore(
         own,
         backup,
         origin,
-        restored_cluster.choose_node(backup, name, _ask_name),
+        restored_cluster.choose_node(backup, name, lambda text: steps.ask(printable(text)) if is_interactive() else ""),
         links,
         confirm=lambda planned: ask(f"This {_describe_host(planned, date)}. Continue?"),
         dry_run=dry_run,
@@ -173,14 +172,6 @@ def _describe_plan(plan: RestoredFiles) -> Iterator[str]:
     if held := plan["held_guests"]:
         text = "they may be running elsewhere; if not, run `clusterctl guest release` afterwards"
         yield f"hold     guests {join_first(held)}: {text}"
-
-
-def _ask_name(question: str) -> str:
-    if not is_interactive():
-        return ""
-    sys.stderr.write(f"{printable(question)} ")
-    sys.stderr.flush()
-    return sys.stdin.readline().strip()
 
 
 def _describe_host(result: RestoredCluster, date: str) -> str:

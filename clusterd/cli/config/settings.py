@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
@@ -18,9 +17,6 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from clusterd.client import ConfigRefused, UsageError
 from clusterd.text import printable
-
-if TYPE_CHECKING:
-    pass
 
 
 def _complete_key(ui: Terminal, typed: str) -> Iterable[str]:
