@@ -1,24 +1,21 @@
-"""Creates the arbiter's certificates, in a process of its own:
+"""Creates, signs and checks the arbiter's certificates.
 
-    python certificates.py create                   print a new identity: server key and certificate, authority and key
-    python certificates.py sign IDENTITY CLUSTER    sign the request on standard input, and print the certificate
-    python certificates.py check IDENTITY CLUSTER   check that the certificate on standard input was issued to CLUSTER
-
-The names and extensions are those of corosync-qnetd, so that its clients accept them too. The arbiter itself never
-loads the library `cryptography`, which would take half of its memory. This file imports nothing from the project.
+The names and extensions are those of corosync-qnetd, so that its clients accept them too.
 """
 
 from __future__ import annotations
 
 import datetime as dt
-import sys
-from pathlib import Path
+import hashlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
+
+from clusterd.text import printable
 
 AUTHORITY, SERVER = "QNet CA", "Qnetd Server"
 BEGIN, END = dt.datetime(1970, 1, 1), dt.datetime(2120, 1, 1)
@@ -43,18 +40,17 @@ def create() -> bytes:
 
 def sign(identity: bytes, cluster: str, request: bytes) -> bytes:
     """Return a certificate for the cluster. Raises ValueError if the request (DER) is invalid or for another name."""
-    try:
+    with _refuse_errors("the certificate request is invalid"):
         asked = x509.load_der_x509_csr(request)
         key, valid = asked.public_key(), asked.is_signature_valid
-    except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise ValueError("the certificate request is invalid") from None
-    names = [str(name.value) for name in asked.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+        names = [str(name.value) for name in asked.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     if not valid:
         raise ValueError("the certificate request is not signed with its own key")
     if cluster.casefold() in (SERVER.casefold(), AUTHORITY.casefold()):  # it could pose as the arbiter
         raise ValueError(f"a cluster cannot have the name {cluster}, which belongs to the arbiter")
     if names != [cluster]:
-        raise ValueError(f"the certificate request is for {' '.join(names) or 'no name'}, not for {cluster}")
+        shown = printable(" ".join(names)[:100]) or "no name"
+        raise ValueError(f"the certificate request is for {shown}, not for {cluster}")
     if not isinstance(key, ec.EllipticCurvePublicKey) and not (
         isinstance(key, rsa.RSAPublicKey) and key.key_size >= MIN_RSA_BITS
     ):
@@ -63,22 +59,42 @@ def sign(identity: bytes, cluster: str, request: bytes) -> bytes:
     return _sign(_builder(cluster, key, authority), authority)
 
 
-def check(identity: bytes, cluster: str, certificate: bytes) -> bytes:
+def check(identity: bytes, cluster: str, certificate: bytes) -> None:
     """Raise ValueError unless this arbiter has issued the certificate (PEM) to the cluster."""
-    found, authority = x509.load_pem_x509_certificate(certificate), _authority_key(identity).public_key()
-    try:
+    authority = _authority_key(identity).public_key()
+    with _refuse_errors("the certificate is invalid, or from another arbiter"):
+        found = x509.load_pem_x509_certificate(certificate)
         authority.verify(found.signature, found.tbs_certificate_bytes, ec.ECDSA(hashes.SHA256()))
-    except InvalidSignature:
-        raise ValueError("the certificate is from another arbiter") from None
     if found.subject != _name(cluster):
         raise ValueError(f"the certificate is not for {cluster}")
-    return b""
+
+
+def key_digest(certificate: bytes) -> str:
+    """Return the digest of the public key in a certificate (DER). Raises ValueError.
+
+    The clusters' files contain these digests. They cover the SubjectPublicKeyInfo without its own tag and length.
+    """
+    with _refuse_errors("the certificate is invalid"):
+        key = x509.load_der_x509_certificate(certificate).public_key()
+        info = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+    length_bytes = max(0, info[1] - 0x80)  # lengths above 127 need further bytes
+    return hashlib.sha256(info[2 + length_bytes :]).hexdigest()
+
+
+@contextmanager
+def _refuse_errors(refusal: str) -> Iterator[None]:
+    """Convert every exception to ValueError. Those that cryptography raises for invalid input vary with its version."""
+    try:
+        yield
+    except Exception:
+        raise ValueError(refusal) from None
 
 
 def _authority_key(identity: bytes) -> ec.EllipticCurvePrivateKey:
-    key = serialization.load_pem_private_key(identity[identity.rindex(b"-----BEGIN") :], None)
-    assert isinstance(key, ec.EllipticCurvePrivateKey)
-    return key
+    with _refuse_errors("the key of the arbiter's certificate authority is damaged"):
+        key = serialization.load_pem_private_key(identity[identity.rindex(b"-----BEGIN") :], None)
+        assert isinstance(key, ec.EllipticCurvePrivateKey)
+        return key
 
 
 def _builder(
@@ -109,21 +125,3 @@ def _encode_key(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-
-
-def main(arguments: list[str]) -> int:
-    """Return the exit status: 2 for an invalid request, 1 for any other failure."""
-    try:
-        run = sign if arguments[0] == "sign" else check
-        made = (
-            run(Path(arguments[1]).read_bytes(), arguments[2], sys.stdin.buffer.read()) if arguments[1:] else create()
-        )
-    except ValueError as error:
-        print(error, file=sys.stderr)
-        return 2
-    sys.stdout.buffer.write(made)
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -11,7 +11,7 @@ import ssl
 from typing import Any, Protocol, cast
 
 from clusterd.auth.rate_limit import canonical_address
-from clusterd.qnetd.enrollment import key_digest
+from clusterd.qnetd.certificates import key_digest
 
 MAX_UNSENT = 256 << 10
 """Maximum number of bytes that wait to be sent."""
@@ -141,8 +141,11 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.write(self._outgoing.read())
 
     def _read_certificate(self, tls: ssl.SSLObject) -> None:
-        """Store the name and key of the node's certificate, which OpenSSL has verified."""
+        """Store the name and key of the node's certificate, which OpenSSL has verified. Raises ssl.SSLError."""
         found: Any = tls.getpeercert()
         if found:
             self.cluster = next(value for part in found["subject"] for name, value in part if name == "commonName")
-            self.key = key_digest(tls.getpeercert(binary_form=True) or b"")
+            try:
+                self.key = key_digest(tls.getpeercert(binary_form=True) or b"")
+            except ValueError as error:  # cryptography is stricter than OpenSSL
+                raise ssl.SSLError(str(error)) from None

@@ -10,9 +10,8 @@ and revokes older keys.
 
 from __future__ import annotations
 
-import hashlib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -25,7 +24,6 @@ PROVISIONAL_TIME = 300.0
 """Seconds after which a provisional key becomes invalid. A setup takes less, including its rollback."""
 _MAX_NEW_KEYS = 8
 """Maximum number of new keys that wait for their first use. Each interrupted enrollment leaves one."""
-_VERSION = 0xA0  # DER tag
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,23 +93,3 @@ class Tokens:
         """Decode the content of the tokens file, whose checksum has already been verified."""
         fields: Mapping[str, Any] = json.loads(data)
         return cls({str(digest): float(until) for digest, until in fields.items()})
-
-
-def key_digest(certificate: bytes) -> str:
-    """Return the digest of the public key in a certificate (DER) that the authority has signed."""
-    (_, start, _) = next(_elements(certificate, 0, len(certificate)))
-    (_, start, end) = next(_elements(certificate, start, len(certificate)))
-    fields = [one for one in _elements(certificate, start, end) if one[0] != _VERSION]
-    _, start, end = fields[5]  # after the serial number, algorithm, issuer, validity and subject (RFC 5280)
-    return hashlib.sha256(certificate[start:end]).hexdigest()
-
-
-def _elements(data: bytes, at: int, end: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the tag, start and end of each DER element between two positions."""
-    while at < end:
-        tag, length, start = data[at], data[at + 1], at + 2
-        if length & 0x80:  # the number of bytes that hold the length
-            start += length & 0x7F
-            length = int.from_bytes(data[at + 2 : start], "big")
-        at = start + length
-        yield tag, start, at

@@ -11,7 +11,8 @@ from contextlib import suppress
 
 from clusterd.auth import tokens
 from clusterd.control.client_errors import Conflict, Denied, Failed, NotFound, UsageError
-from clusterd.qnetd.enrollment import MAX_NAME, PROVISIONAL_TIME, EnrolledCluster, ProvisionalKey, Tokens, key_digest
+from clusterd.qnetd.certificates import key_digest
+from clusterd.qnetd.enrollment import MAX_NAME, PROVISIONAL_TIME, EnrolledCluster, ProvisionalKey, Tokens
 from clusterd.qnetd.identity import Identity
 from clusterd.qnetd.state import CLUSTERS, TOKENS, StateDirectory, file_of
 from transport.core import Log

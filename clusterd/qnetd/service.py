@@ -7,6 +7,7 @@ import errno
 import os
 import signal
 import socket
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,7 @@ _BACKLOG = 128
 
 def serve(address: str, port: int, state: Path, path: str, log: Log) -> int:
     """Serve until the process receives a signal. Return the exit code."""
+    warnings.simplefilter("ignore", UserWarning)  # cryptography would print one for each odd field that a client sends
     try:
         listening = listen(address, port)
     except OSError as error:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import ssl
+from collections.abc import Iterator
 
 import pytest
 from cryptography import x509
@@ -12,7 +14,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from clusterd.auth.certificates import create_request
 from clusterd.auth.tokens import MAX_TTL, new_token
 from clusterd.qnetd import certificates
-from clusterd.qnetd.enrollment import MAX_TOKENS, EnrolledCluster, Tokens, key_digest
+from clusterd.qnetd.certificates import key_digest
+from clusterd.qnetd.enrollment import MAX_TOKENS, EnrolledCluster, Tokens
 
 
 @pytest.mark.parametrize("name", ["a", "a name of more than thirty characters, with spaces and an ü"])
@@ -76,3 +79,29 @@ def test_a_cluster_cannot_have_the_name_of_the_arbiter(name: str):
     """With such a certificate, it could pose as the arbiter of all other clusters."""
     with pytest.raises(ValueError, match="belongs to the arbiter"):
         certificates.sign(certificates.create(), name, create_request(name)[1])
+
+
+def damaged_copies(data: bytes) -> Iterator[bytes]:
+    """Yield the data with one byte changed, for each of its bytes."""
+    for at, byte in enumerate(data):
+        yield data[:at] + bytes([byte ^ 1]) + data[at + 1 :]
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_damaged_request_or_certificate_is_refused_with_a_reason():
+    """Any other exception would end the service. cryptography has its own for an unknown version or algorithm."""
+    identity, request = certificates.create(), create_request("prod")[1]
+    issued = ssl.PEM_cert_to_DER_cert(certificates.sign(identity, "prod", request).decode())
+    signed = x509.load_der_x509_certificate(issued).tbs_certificate_bytes
+    for damaged in damaged_copies(request[:120]):
+        with pytest.raises(ValueError, match=r"^the certificate request is"):
+            certificates.sign(identity, "prod", damaged + request[120:])
+    for damaged in damaged_copies(signed):
+        with pytest.raises(ValueError, match=r"^the certificate is"):
+            certificates.check(identity, "prod", ssl.DER_cert_to_PEM_cert(issued.replace(signed, damaged)).encode())
+
+
+def test_a_name_in_a_request_cannot_add_lines_to_the_refusal():
+    """The refusal is logged, and its second line would be shown as the hint."""
+    with pytest.raises(ValueError, match=r"\Athe certificate request is for a.+b, not for prod\Z"):
+        certificates.sign(certificates.create(), "prod", create_request("a\nb")[1])

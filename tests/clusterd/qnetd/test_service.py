@@ -35,7 +35,7 @@ INIT = encode(
     )
 )
 RUN = "import sys; from clusterd.qnetd import __main__; sys.exit(__main__.main(sys.argv[1:]))"
-HEAVY = {"cryptography", "msgpack", "pydantic", "uvloop"}
+HEAVY = {"msgpack", "pydantic", "uvloop"}
 
 
 def test_the_service_loads_no_heavy_packages():
