@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+NODES_FOLDER, PRIVATE_FOLDER, HA_FOLDER = "nodes", "priv", "ha"
 CONFIGURATION = "corosync.conf"
 DATACENTER, STORAGES, REPLICATION_JOBS = "datacenter.cfg", "storage.cfg", "replication.cfg"
+BACKUP_JOBS, PROXMOX_USERS, RESERVED_IDS = "jobs.cfg", "user.cfg", "reserved-ids"
 PROTECTED_GUESTS, HELD_GUESTS = "ha/guests", "ha/held"
 LOCKS, LEASES = "priv/lock", "priv/lease"
 """The store enforces rules for these two directories (cfs/tree/locks.py, cfs/tree/leases.py)."""
@@ -33,21 +35,42 @@ While the file exists, neither name may be treated as the name of a removed node
 """
 
 
+def node_folder(node: str) -> str:
+    return f"{NODES_FOLDER}/{node}"
+
+
+def node_of(path: str) -> str:
+    """Return the name of the node whose folder is or contains `path`, or "" if there is none."""
+    return path.split("/")[1] if path.startswith(f"{NODES_FOLDER}/") else ""
+
+
+def guests_folder(node: str) -> str:
+    return f"{node_folder(node)}/qemu-server"
+
+
+def node_config_path(node: str) -> str:
+    return f"{node_folder(node)}/config"
+
+
+def host_keys_path(node: str) -> str:
+    return f"{node_folder(node)}/ssh_known_hosts"
+
+
 def certificate_path(node: str) -> str:
-    return f"nodes/{node}/pve-ssl.pem"
+    return f"{node_folder(node)}/pve-ssl.pem"
 
 
 def key_path(node: str) -> str:
-    return f"nodes/{node}/pve-ssl.key"
+    return f"{node_folder(node)}/pve-ssl.key"
 
 
 def own_certificate_path(node: str) -> str:
     """Return the path of a node's custom certificate, which an administrator provides together with its CA chain."""
-    return f"nodes/{node}/pveproxy-ssl.pem"
+    return f"{node_folder(node)}/pveproxy-ssl.pem"
 
 
 def own_key_path(node: str) -> str:
-    return f"nodes/{node}/pveproxy-ssl.key"
+    return f"{node_folder(node)}/pveproxy-ssl.key"
 
 
 def hold_path(vmid: int | str) -> str:

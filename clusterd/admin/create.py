@@ -22,7 +22,7 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal, renewal
-from clusterd.paths import JOIN_PASSWORD
+from clusterd.paths import JOIN_PASSWORD, PRIVATE_FOLDER
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
 from clusterd.state.node_paths import NodePaths
@@ -133,7 +133,7 @@ def set_password(client: Client, new: str) -> bool:
         present, revision = found["data"], found["revision"]
         if password.was_checked(present) and password.matches(new, totp.password_part(present)):
             return False
-    client.mkdir("priv", parents=True)
+    client.mkdir(PRIVATE_FOLDER, parents=True)
     client.cas(JOIN_PASSWORD, totp.keep_factor(present, password.password_file(new)), revision)
     return True
 

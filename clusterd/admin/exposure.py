@@ -26,6 +26,8 @@ from clusterd.paths import (
     LEASES,
     LEAVING_FOLDER,
     LOCKS,
+    NODES_FOLDER,
+    PRIVATE_FOLDER,
     RENAMING,
     STORAGES,
     WEB_FOLDER,
@@ -69,7 +71,7 @@ def find_exposures(client: Client, node: str) -> list[Exposure]:
 
 
 def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
-    private = _list_files(client, "priv")
+    private = _list_files(client, PRIVATE_FOLDER)
     users, api_tokens = (_names_in(private, folder) for folder in (WEB_USERS, API_TOKENS))
     if JOIN_PASSWORD in private:
         yield Exposure("password", "the cluster's password", (), "clusterctl password")
@@ -77,7 +79,7 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
     factors = tuple(name for name in accounts if totp.read_factor(_read(client, web_users.user_path(name)).encode()))
     lines = [line.split() for line in _read(client, AUTHORIZED_KEYS).splitlines() if not line.startswith("#")]
     ssh = tuple(words[-1][-40:] for words in lines if words and words[-1] != f"root@{node}")
-    of_nodes = _list_files(client, "nodes")
+    of_nodes = _list_files(client, NODES_FOLDER)
     own = tuple(path.split("/")[1] for path in of_nodes if path.endswith(f"/{_OWN_KEY}"))
     other = tuple(path for path in private if not any(f"{path}/".startswith(f"{one}/") for one in _COVERED))
     other += tuple(filter(is_private, of_nodes))

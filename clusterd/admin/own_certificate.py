@@ -20,7 +20,7 @@ from clusterd.auth import certificates
 from clusterd.auth.certificates import CertificatePair
 from clusterd.client import Client, NotFound, UsageError
 from clusterd.host.own_certificate import UnusableError, covers, load_own_certificate
-from clusterd.paths import certificate_path, own_certificate_path, own_key_path
+from clusterd.paths import NODES_FOLDER, certificate_path, node_folder, own_certificate_path, own_key_path
 
 _UNCHANGED = "nothing was changed"
 
@@ -166,7 +166,7 @@ def install(client: Client, node: str, pair: CertificatePair, dry_run: bool = Fa
         return False
     if not dry_run:
         writes = [{"op": "put", "path": path, "data": data} for path, data in wanted.items()]
-        client.transaction([{"op": "mkdir", "path": f"nodes/{node}", "parents": True}, *writes])
+        client.transaction([{"op": "mkdir", "path": node_folder(node), "parents": True}, *writes])
     return True
 
 
@@ -181,7 +181,7 @@ def remove(client: Client, node: str, dry_run: bool = False) -> bool:
 def remove_others(client: Client, node: str) -> None:
     """Remove the custom certificates of all nodes except `node`, after this host has left their cluster."""
     with suppress(NotFound):
-        for entry in client.ls("nodes")["entries"]:
+        for entry in client.ls(NODES_FOLDER)["entries"]:
             if entry["type"] == "dir" and (other := entry["path"].rpartition("/")[2]) != node:
                 remove(client, other)
 

@@ -24,13 +24,13 @@ from clusterd.jobs.config_edit import (
     configured_votes,
     device_on_standby,
 )
-from clusterd.paths import JOIN_TOKENS
+from clusterd.paths import BACKUP_JOBS, JOIN_TOKENS, REPLICATION_JOBS, node_folder
 from clusterd.text import join_first
 
 if TYPE_CHECKING:
     from clusterd.control.responses import status as responses
 
-JOB_FILES = ("jobs.cfg", "replication.cfg", "ha/resources.cfg", "ha/groups.cfg", "ha/rules.cfg")
+JOB_FILES = (BACKUP_JOBS, REPLICATION_JOBS, "ha/resources.cfg", "ha/groups.cfg", "ha/rules.cfg")
 """Files in the tree in which other programs refer to nodes by name."""
 
 
@@ -57,7 +57,7 @@ def find_leftovers(client: Client, name: str) -> Leftovers:
     jobs = {path: tuple(filter(None, names)) for path, names in naming.items() if names}
     own: tuple[str, ...] = ()
     with contextlib.suppress(NotFound):
-        entries = client.ls(f"nodes/{name}", recursive=True)["entries"]
+        entries = client.ls(node_folder(name), recursive=True)["entries"]
         own = tuple(entry["path"] for entry in entries if entry["type"] != "dir")
     return Leftovers(guests, jobs, own)
 
@@ -106,7 +106,7 @@ def remove_node(
         "guests": list(left.guests),
         "jobs": list(left.jobs),
         "job_names": {path: list(names) for path, names in left.jobs.items()},
-        "files": f"nodes/{name}",
+        "files": node_folder(name),
         "left": list(left.files),
         "review": [one._asdict() for one in review],
         "changed": [f"{name} was removed from the cluster"],

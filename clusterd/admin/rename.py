@@ -15,7 +15,7 @@ from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed
 from clusterd.config import amend
 from clusterd.jobs import certificate_renewal
 from clusterd.jobs.config_edit import Reconfigured
-from clusterd.paths import RENAMING, certificate_path, key_path
+from clusterd.paths import PRIVATE_FOLDER, RENAMING, certificate_path, key_path, node_folder
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry
@@ -54,7 +54,7 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
         return {**apply_change(client, edit, dry_run, report, f"{wanted} was renamed to {new}", already), "steps": []}
     recorder = Recorder(report)
     if dry_run:
-        recorder(f"nodes/{old} would be moved to nodes/{new}")
+        recorder(f"{node_folder(old)} would be moved to {node_folder(new)}")
     else:
         _move_files(client, old, new, recorder)
         client.remove(RENAMING)
@@ -70,7 +70,7 @@ def _change_name(client: Client, node: Node, new: str, dry_run: bool, report: Ch
     if not dry_run:
         # Use a transaction, because the store can move whole directories only after its first transaction.
         record = {"op": "put", "path": RENAMING, "data": f"{node['name']}\n{new}\n".encode()}
-        client.transaction([{"op": "mkdir", "path": "priv", "parents": True}, record])
+        client.transaction([{"op": "mkdir", "path": PRIVATE_FOLDER, "parents": True}, record])
     try:
         return apply_change(client, edit, dry_run, report, f"{node['name']} was renamed to {new}")
     except (ConfigRefused, Conflict, Failed, UsageError):  # the name is unchanged
@@ -93,7 +93,7 @@ def _find_interrupted(client: Client, wanted: str, new: str, names: Collection[s
     try:
         renamed = find_node(client, wanted)["name"] == new
     except NotFound:
-        renamed = not _exists(client, f"nodes/{wanted}")  # otherwise, these files belong to another node
+        renamed = not _exists(client, node_folder(wanted))  # otherwise, these files belong to another node
     if renamed:
         return None
     raise Conflict(f"a node named {new} already exists", "nothing was changed")
@@ -102,8 +102,8 @@ def _find_interrupted(client: Client, wanted: str, new: str, names: Collection[s
 def _check_no_files(client: Client, old: str, new: str) -> None:
     """Raise Conflict if the new directory contains files, for example those of a removed node."""
     if files := _list_files(client, new):
-        hint = f"move or remove the files in nodes/{new}, then rename {old}"
-        raise Conflict(f"nodes/{new} is not empty: {files[0]}", hint)
+        hint = f"move or remove the files in {node_folder(new)}, then rename {old}"
+        raise Conflict(f"{node_folder(new)} is not empty: {files[0]}", hint)
 
 
 def _list_files(client: Client, node: str) -> list[str]:
@@ -115,22 +115,22 @@ def _list_files(client: Client, node: str) -> list[str]:
 def _list_entries(client: Client, node: str) -> list[Entry]:
     """Return all entries below a node's directory, sorted by path; empty if the directory does not exist."""
     try:
-        return client.ls(f"nodes/{node}", recursive=True)["entries"]
+        return client.ls(node_folder(node), recursive=True)["entries"]
     except NotFound:
         return []
 
 
 def _move_files(client: Client, old: str, new: str, report: Report) -> None:
     """Move the node's directory, including its guests, in one change."""
-    if not _exists(client, f"nodes/{old}"):
+    if not _exists(client, node_folder(old)):
         return
-    if _exists(client, f"nodes/{new}"):  # created in the meantime by a certificate renewal or by hand
+    if _exists(client, node_folder(new)):  # created in the meantime by a certificate renewal or by hand
         _check_no_files(client, old, new)
         obsolete = [entry["path"] for entry in reversed(_list_entries(client, new))]
         # The store refuses this transaction if another entry has been added since.
-        client.transaction([{"op": "rm", "path": path} for path in (*obsolete, f"nodes/{new}")])
-    client.move(f"nodes/{old}", f"nodes/{new}")
-    report(f"moved the files from nodes/{old} to nodes/{new}")
+        client.transaction([{"op": "rm", "path": path} for path in (*obsolete, node_folder(new))])
+    client.move(node_folder(old), node_folder(new))
+    report(f"moved the files from {node_folder(old)} to {node_folder(new)}")
 
 
 def _exists(client: Client, path: str) -> bool:

@@ -21,7 +21,16 @@ from clusterd.auth import certificates
 from clusterd.auth.certificates import CA_DAYS, NODE_DAYS, RENEW_DAYS, CertificatePair
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.host.deadlines import full_name
-from clusterd.paths import AUTHORITY, AUTHORITY_KEY, JOIN_TOKENS, RENAMING, SESSION_SALT, certificate_path, key_path
+from clusterd.paths import (
+    AUTHORITY,
+    AUTHORITY_KEY,
+    JOIN_TOKENS,
+    NODES_FOLDER,
+    RENAMING,
+    SESSION_SALT,
+    certificate_path,
+    key_path,
+)
 
 _TRIES = 5
 """Maximum number of attempts if other nodes change the certificates at the same time."""
@@ -182,7 +191,7 @@ def read_certificates(client: Client) -> tuple[TreeCertificates, dict[str, int]]
     """Return the certificates in the tree, and the revision of each of their files (0 if a file does not exist)."""
     status = client.status()
     listed = {node["name"]: node["addresses"] for node in status["nodes"]}
-    there = {entry["path"].rpartition("/")[2] for entry in _entries(client, "nodes")}
+    there = {entry["path"].rpartition("/")[2] for entry in _entries(client, NODES_FOLDER)}
     names = sorted(there | listed.keys())
     paths = [
         RENAMING,

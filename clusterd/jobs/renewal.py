@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from clusterd.client import Client
 from clusterd.jobs import arbiter_key, certificate_renewal, ssh_keys
+from clusterd.paths import node_folder
 
 
 def renew_all(client: Client, force: bool = False, replace: bool = False, dry_run: bool = False) -> list[str]:
@@ -25,6 +26,7 @@ def renew_all(client: Client, force: bool = False, replace: bool = False, dry_ru
 def make_node_directories(client: Client, node: str) -> None:
     """Create the directories in the tree that other programs expect every node to have."""
     parts = [
-        {"op": "mkdir", "path": f"nodes/{node}/{name}", "parents": True} for name in ("lxc", "priv", "qemu-server")
+        {"op": "mkdir", "path": f"{node_folder(node)}/{name}", "parents": True}
+        for name in ("lxc", "priv", "qemu-server")
     ]
     client.transaction(parts)

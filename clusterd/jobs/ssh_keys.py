@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from clusterd.client import Client, Conflict, NotFound
-from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS, RENAMING
+from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS, NODES_FOLDER, RENAMING, host_keys_path
 
 _TRIES = 5
 """Maximum number of attempts if other nodes change the files at the same time."""
@@ -37,10 +37,6 @@ class NodeKeys:
     root_key: str
 
 
-def node_path(node: str) -> str:
-    return f"nodes/{node}/ssh_known_hosts"
-
-
 def add_keys(files: Mapping[str, bytes], keys: NodeKeys) -> dict[str, bytes]:
     """Return the files with the current keys of a node. Its previous keys are removed.
 
@@ -58,7 +54,7 @@ def add_keys(files: Mapping[str, bytes], keys: NodeKeys) -> dict[str, bytes]:
         lambda line: line.startswith(keys.root_key) or _belongs_to_root(line, {keys.node}),
     )
     return {
-        node_path(keys.node): _text(f"{keys.node} {key}" for key in keys.host_keys),
+        host_keys_path(keys.node): _text(f"{keys.node} {key}" for key in keys.host_keys),
         KNOWN_HOSTS: _text(known),
         AUTHORIZED_KEYS: _text(authorized),
     }
@@ -76,7 +72,7 @@ def share_keys(client: Client, keys: NodeKeys, dry_run: bool = False) -> bool:
 
     Raises the same errors as a write to the tree.
     """
-    return _change(client, (node_path(keys.node),), lambda files: add_keys(files, keys), (), dry_run)
+    return _change(client, (host_keys_path(keys.node),), lambda files: add_keys(files, keys), (), dry_run)
 
 
 def forget_removed_nodes(client: Client, dry_run: bool = False) -> list[str]:
@@ -86,15 +82,15 @@ def forget_removed_nodes(client: Client, dry_run: bool = False) -> list[str]:
     """
     listed = {node["name"] for node in client.status()["nodes"]}
     try:
-        others = {entry["path"].rpartition("/")[2] for entry in client.ls("nodes")["entries"]} - listed
+        others = {entry["path"].rpartition("/")[2] for entry in client.ls(NODES_FOLDER)["entries"]} - listed
     except NotFound:
         return []
-    found = client.files([RENAMING, *map(node_path, sorted(others))])["files"]
+    found = client.files([RENAMING, *map(host_keys_path, sorted(others))])["files"]
     if any(file["path"] == RENAMING for file in found):  # one of its two names is not listed
         return []
     removed = [file["path"].split("/")[1] for file in found]
     if removed:
-        _change(client, (), lambda files: remove_keys(files, removed), tuple(map(node_path, removed)), dry_run)
+        _change(client, (), lambda files: remove_keys(files, removed), tuple(map(host_keys_path, removed)), dry_run)
     return removed
 
 

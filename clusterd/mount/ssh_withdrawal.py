@@ -6,7 +6,7 @@ import asyncio
 
 from clusterd.client import AsyncClient, ClientError
 from clusterd.host.ssh_copies import list_copies, plain_keys, read_copy, withdraw
-from clusterd.paths import LOCKS
+from clusterd.paths import LOCKS, PRIVATE_FOLDER
 from transport.core import Log
 
 SETTLE = 2.0
@@ -21,7 +21,7 @@ async def follow(socket: str, log: Log) -> None:
             async with AsyncClient(socket, name="clusterd-mount") as cluster:
                 revision = (await cluster.ls())["revision"]
                 await _compare(cluster, log)
-                async for change in cluster.watch("priv", revision, reconnect=False):
+                async for change in cluster.watch(PRIVATE_FOLDER, revision, reconnect=False):
                     if not change["path"].startswith(LOCKS):
                         await _compare(cluster, log)
         except OSError as error:

@@ -16,6 +16,7 @@ from cfs.tree.operations import ID_BYTES, Operation
 from clusterd.node.events import NodeEvent
 from clusterd.node.leases import LeaseRequests
 from clusterd.node.lock_expiry import LockRemover
+from clusterd.paths import PRIVATE_FOLDER
 from quorum.events import Verdict
 from transport.core import Entropy, Log, earliest
 from transport.events import ConfigurationChange
@@ -27,7 +28,7 @@ Done = Callable[[Outcome], None]
 def concerns_housekeeping(event: TreeChanged | TreeReplaced | Outcome) -> bool:
     """Return True if the event may change a lease or a lock."""
     if isinstance(event, TreeChanged):
-        return any(change.path.startswith("priv") for change in event.changes)
+        return any(change.path.startswith(PRIVATE_FOLDER) for change in event.changes)
     return isinstance(event, TreeReplaced)
 
 
@@ -89,7 +90,7 @@ class Housekeeping:
             return self._operations.on_outcome(event)
         if isinstance(event, TreeChanged):
             for change in event.changes:
-                if change.path.startswith("priv"):  # rare
+                if change.path.startswith(PRIVATE_FOLDER):  # rare
                     self.leases.on_path_changed(change.path)
                     self._locks.on_path_changed(change.path, now)
         else:

@@ -1,8 +1,8 @@
 """Chooses and reserves the numbers of new guests.
 
 The tree refuses a second guest with the same number. A script that asks for a number first and creates the guest later
-also needs to know that nobody else receives that number. The file PATH lists such numbers, each with the Unix time at
-which its reservation ends.
+also needs to know that nobody else receives that number. The file RESERVED_IDS lists such numbers, each with the Unix
+time at which its reservation ends.
 """
 
 from __future__ import annotations
@@ -13,11 +13,10 @@ import time
 from contextlib import suppress
 
 from clusterd.client import AsyncClient, Conflict, LimitExceeded
-from clusterd.paths import DATACENTER
+from clusterd.paths import DATACENTER, RESERVED_IDS
 from guests.cluster.tree import Change, catch_up, read_files
 from guests.config.options import read_number_range
 
-PATH = "reserved-ids"
 RESERVATION = 3600
 """Seconds for which a number stays reserved if no guest is created with it."""
 
@@ -34,9 +33,9 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
     """
     while True:
         await catch_up(cluster)
-        files, now = await read_files(cluster, [PATH, DATACENTER]), time.time()
+        files, now = await read_files(cluster, [RESERVED_IDS, DATACENTER]), time.time()
         used = await used_numbers(cluster)
-        lines = re.findall(r"^(\d{1,10}) (\d{1,12})$", files[PATH].text, re.M | re.ASCII)
+        lines = re.findall(r"^(\d{1,10}) (\d{1,12})$", files[RESERVED_IDS].text, re.M | re.ASCII)
         reserved = {int(vmid): int(until) for vmid, until in lines if int(until) > now and int(vmid) not in used}
         numbers = read_number_range(files[DATACENTER].text)
         vmid = next((one for one in numbers if one not in used and one not in reserved), None)
@@ -47,7 +46,8 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
             return vmid
         reserved[vmid] = int(now) + RESERVATION
         change = Change()
-        change.write(PATH, files[PATH], "".join(f"{one} {until}\n" for one, until in sorted(reserved.items())))
+        text = "".join(f"{one} {until}\n" for one, until in sorted(reserved.items()))
+        change.write(RESERVED_IDS, files[RESERVED_IDS], text)
         with suppress(Conflict):
             await change.commit(cluster)
             if vmid not in await used_numbers(cluster):  # from now on, `create` respects the reservation
@@ -56,7 +56,8 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
 
 async def plan_release(cluster: AsyncClient, vmid: int) -> Change:
     """Return the change that cancels a reservation. Its commit fails if the list has changed in the meantime."""
-    file = (await read_files(cluster, [PATH]))[PATH]
+    file = (await read_files(cluster, [RESERVED_IDS]))[RESERVED_IDS]
     change = Change()
-    change.write(PATH, file, "".join(line for line in file.text.splitlines(True) if not line.startswith(f"{vmid} ")))
+    text = "".join(line for line in file.text.splitlines(True) if not line.startswith(f"{vmid} "))
+    change.write(RESERVED_IDS, file, text)
     return change

@@ -13,7 +13,15 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterd.client import AsyncClient, ClientError, Conflict, NotFound
-from clusterd.paths import HELD_GUESTS, PROTECTED_GUESTS, REPLICATION_JOBS, STORAGES, hold_path
+from clusterd.paths import (
+    HELD_GUESTS,
+    PROTECTED_GUESTS,
+    REPLICATION_JOBS,
+    STORAGES,
+    guests_folder,
+    hold_path,
+    node_folder,
+)
 from guests.cluster.majority import require_majority
 from guests.config import jobs
 from guests.config.guest_file import guest_path, parse_owners, read_keys
@@ -83,7 +91,7 @@ async def prepare_store(cluster: AsyncClient, node: str) -> None:
     The store accepts the first such transaction only while all nodes are online. Making one early ensures that a later
     takeover, during which a node is offline, is not refused.
     """
-    folders = f"nodes/{node}", f"nodes/{node}/qemu-server"
+    folders = node_folder(node), guests_folder(node)
     await cluster.transaction([{"op": "mkdir", "path": path, "parents": True} for path in folders])
 
 

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 
+from clusterd.paths import guests_folder
 from guests.config.syntax import parse_flag, parse_number, split_properties
 
 DEFAULT_MEMORY = 512  # MiB
@@ -14,7 +15,7 @@ MAX_MEMORY = 1 << 24
 
 
 def guest_path(node: str, vmid: int) -> str:
-    return f"nodes/{node}/qemu-server/{vmid}.conf"
+    return f"{guests_folder(node)}/{vmid}.conf"
 
 
 def parse_owners(vmlist: str) -> dict[int, str]:

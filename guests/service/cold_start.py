@@ -10,6 +10,7 @@ import asyncio
 from contextlib import suppress
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum, OutcomeUnknown, Timeout
+from clusterd.paths import node_config_path
 from guests.cluster import tree
 from guests.cluster.boot_order import choose_guests, startup_of
 from guests.cluster.overview import require_own_management
@@ -66,7 +67,7 @@ async def _make_list(host: Host) -> dict[int, Guest]:
         return guests
     protections, own = (
         await tree.read_protections(host.cluster),
-        await tree.read_file(host.cluster, f"nodes/{me}/config"),
+        await tree.read_file(host.cluster, node_config_path(me)),
     )
     held = await tree.read_held(host.cluster)
     wanted = choose_guests((guest for vmid, guest in guests.items() if vmid not in held), protections)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
-from clusterd.paths import HELD_GUESTS, PROTECTED_GUESTS, REPLICATION_JOBS
+from clusterd.paths import HELD_GUESTS, NODES_FOLDER, PROTECTED_GUESTS, REPLICATION_JOBS
 from clusterd.text import join_first
 from guests.cluster import reports, tree
 from guests.cluster.majority import configured_votes, has_majority
@@ -90,7 +90,7 @@ class Supervisor:
         async with asyncio.TaskGroup() as group:
             group.create_task(_forever(self._follow_verdicts))
             group.create_task(refusals.follow(host))
-            for path in ("nodes", PROTECTED_GUESTS, HELD_GUESTS, REPLICATION_JOBS):
+            for path in (NODES_FOLDER, PROTECTED_GUESTS, HELD_GUESTS, REPLICATION_JOBS):
                 group.create_task(_forever(partial(self._follow_files, path)))
             while True:
                 host.changed.clear()

@@ -8,9 +8,9 @@ from typing import TypedDict
 
 from cfs.tree.permissions import is_private
 from clusterd.auth import web_users
-from clusterd.paths import API_TOKENS, JOIN_PASSWORD, WEB_USERS
+from clusterd.paths import API_TOKENS, JOIN_PASSWORD, PROXMOX_USERS, WEB_USERS
 
-RIGHTS = ("user.cfg", "domains.cfg")
+RIGHTS = (PROXMOX_USERS, "domains.cfg")
 """The files outside private directories with which Proxmox VE admits users."""
 _KEYS = (".key", ".pem", ".crt", ".pub", ".pub.old", "known_hosts", "authorized_keys")
 

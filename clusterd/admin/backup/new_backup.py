@@ -16,6 +16,7 @@ from clusterd.client import Client, Conflict, NoQuorum, UsageError
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.host import disk_probe
 from clusterd.host.pinning import pin
+from clusterd.paths import CONFIGURATION
 
 KEYS = str(Path(CONFIG_FILE).with_name("backup-keys"))
 """The public keys for which backups are encrypted by default, one per line."""
@@ -152,7 +153,7 @@ def _read_keys(file: str) -> str:
 def _find_missing_writes(client: Client) -> list[str]:
     """Wait until this node has all writes that any node has acknowledged. Return a warning if that is impossible."""
     try:
-        client.files(["corosync.conf"], linearizable=True)
+        client.files([CONFIGURATION], linearizable=True)
     except NoQuorum as error:
         return [f"the backup may lack the latest changes: {error.message}"]
     return []

@@ -24,6 +24,7 @@ from clusterd.paths import (
     AUTHORITY_KEY,
     AUTHORIZED_KEYS,
     CONFIGURATION,
+    HA_FOLDER,
     HELD_GUESTS,
     JOIN_TOKENS,
     JOINING_FOLDER,
@@ -36,6 +37,7 @@ from clusterd.paths import (
     certificate_path,
     hold_path,
     key_path,
+    node_of,
 )
 from quorum.device import credentials
 from quorum.device.credentials import DeviceCredentials
@@ -48,7 +50,7 @@ _PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
 
 def is_key(path: str) -> bool:
     """Return True if the file is a key by which the arbiter, browsers or Proxmox VE identify a cluster or node."""
-    node = path.split("/")[1] if path.startswith("nodes/") else ""
+    node = node_of(path)
     own = certificate_path(node), key_path(node)
     return path in (
         *own,
@@ -82,7 +84,7 @@ def arbiter_account(backup: Backup) -> ArbiterAccount | None:
 
 def _without_root_keys(backup: Backup) -> bytes:
     """Return the authorized SSH keys, except those that would give the old nodes root access after the restore."""
-    nodes, path = {path.split("/")[1] for path in backup.files if path.startswith("nodes/")}, AUTHORIZED_KEYS
+    nodes, path = set(filter(None, map(node_of, backup.files))), AUTHORIZED_KEYS
     return ssh_keys.remove_keys({path: backup.files[path].data}, nodes)[path]
 
 
@@ -98,7 +100,7 @@ def build_tree(backup: Backup) -> StateImage:
             )
     added: dict[str, bytes | None] = {}
     if guests := find_guests(entries):
-        added |= dict.fromkeys({"ha", HELD_GUESTS} - entries.keys())
+        added |= dict.fromkeys({HA_FOLDER, HELD_GUESTS} - entries.keys())
         added |= dict.fromkeys(map(hold_path, guests), held_guests.TEXT)
     if original := arbiter_account(backup):
         added[credentials.FORMER_PATH] = original.certificate[: credentials.MAX_BYTES]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypedDict
 from clusterd.admin.backup import access
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
 from clusterd.jobs.comparing import compare
-from clusterd.paths import HELD_GUESTS, LEASES, LOCKS
+from clusterd.paths import CONFIGURATION, HELD_GUESTS, LEASES, LOCKS
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
@@ -161,7 +161,7 @@ def exclusion_reason(path: str, named: Iterable[str]) -> str:
 
     Locks are never restored. corosync.conf and files that can grant access are restored only if `named` lists them.
     """
-    if path in ("corosync.conf", "corosync.conf.new") and path not in named:
+    if path in (CONFIGURATION, f"{CONFIGURATION}.new") and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"
     if path.startswith((f"{LOCKS}/", f"{LEASES}/", f"{HELD_GUESTS}/")) or path == LEASES:
         return "an old lock"

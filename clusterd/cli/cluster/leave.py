@@ -10,6 +10,7 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER
+from clusterd.paths import node_folder
 from clusterd.text import join_first
 
 
@@ -75,7 +76,7 @@ def leave(
             return result["changed"][0]
         lines = ["", f"{name} is standalone now. To add it to a cluster, run: clusterctl join ADDR"]
         if others:
-            shown = join_first([f"nodes/{other}" for other in others], 4)
+            shown = join_first([node_folder(other) for other in others], 4)
             lines.append(f"It still has the other nodes' files, which you can remove: {shown}")
         if alone:
             lines.append(f"The cluster still lists it. On a member, run: clusterctl node remove {name}")

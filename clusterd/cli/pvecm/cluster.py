@@ -13,6 +13,7 @@ from clusterd.cli.pvecm.status import connect
 from clusterd.cli.pvecm.syntax import Failure
 from clusterd.cli.terminal import Terminal
 from clusterd.client.errors import UsageError
+from clusterd.paths import node_folder
 from clusterd.text import printable
 
 
@@ -68,7 +69,7 @@ def delnode(node: str) -> int:
     name = result["node"]["name"]
     write(f"Killing node {result['node']['id']}\n")
     if result["guests"]:
-        write_stderr(f"nodes/{name} still contains the guests {', '.join(map(str, result['guests']))}")
+        write_stderr(f"{node_folder(name)} still contains the guests {', '.join(map(str, result['guests']))}")
     if result["jobs"]:
         write_stderr(f"references to {name} remain in {describe_jobs(result)}")
     write_stderr("\n".join([*map(printable, result["warnings"]), describe_review(result)]))

@@ -33,11 +33,12 @@ from clusterd.control.requests.files import (
 )
 from clusterd.control.requests.groups import Lease, ReleaseLease, SendToGroup
 from clusterd.control.requests.values import SetValue
-from clusterd.paths import API_TOKENS, JOIN_PASSWORD, JOIN_TOKENS, WEB_USERS
+from clusterd.paths import API_TOKENS, HA_FOLDER, JOIN_PASSWORD, JOIN_TOKENS, NODES_FOLDER, RESERVED_IDS, WEB_USERS
 
 GUESTS_GROUP = "clusterd-guests"
 _NAMED = {WEB_USERS: "the user {}", API_TOKENS: "the API token {}", JOIN_TOKENS: "a join token"}
-_BUSY = ("nodes/", "ha/", "reserved-ids")  # the guests' daily changes must not use up the allowance for users and keys
+_BUSY = (f"{NODES_FOLDER}/", f"{HA_FOLDER}/", RESERVED_IDS)
+"""The guests' daily changes must not use up the allowance for users and keys."""
 _HEARTBEATS = ("lrm_status", "manager_status")  # Proxmox VE writes them every few seconds
 _GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby")
 _ROUTINE = (Lease, SetValue)

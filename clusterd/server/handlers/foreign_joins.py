@@ -12,7 +12,7 @@ from cfs.tree.state import TreeState
 from clusterd.config.newcomers import differs_otherwise, nodes_without_identity
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.requests.files import Part
-from clusterd.paths import CONFIGURATION
+from clusterd.paths import CONFIGURATION, node_folder
 
 
 def find_leftovers(state: TreeState, refused: Operation, text: bytes, active: ClusterConfig) -> list[Part]:
@@ -32,7 +32,7 @@ def find_leftovers(state: TreeState, refused: Operation, text: bytes, active: Cl
     source = state.get(refused.path)
     parts = [Part(op="rm", path=refused.path, revision=source.revision if source is not None else 0)]
     for name in newcomers:
-        directory = state.get(f"nodes/{name}")
+        directory = state.get(node_folder(name))
         if directory is not None and directory.is_directory:
             below = state.ls(directory.path, recursive=True)
             if all(entry.is_directory for entry in below):

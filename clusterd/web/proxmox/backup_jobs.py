@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-JOBS, USERS = "jobs.cfg", "user.cfg"
 _SEPARATORS = re.compile(r"[\s,;]+")
 
 
@@ -18,7 +17,7 @@ def not_backed_up(guests: Iterable[Mapping[str, Any]], jobs: str, users: str) ->
     """Return the guests without a backup job, as Proxmox VE's API does.
 
     guests:      the guests' rows in `resources`.
-    jobs, users: the texts of the files JOBS and USERS.
+    jobs, users: the texts of jobs.cfg and user.cfg.
     """
     pools, enabled = dict(_pools(users)), [job for job in _backup_jobs(jobs) if job.get("enabled") != "0"]
     return [

@@ -19,6 +19,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from clusterd.client import AsyncClient, ClientError
+from clusterd.paths import BACKUP_JOBS, PROXMOX_USERS
 from clusterd.web.callers import Callers
 from clusterd.web.endpoints import endpoint
 from clusterd.web.proxmox import answers, backup_jobs
@@ -73,6 +74,6 @@ async def _resources(request: Request, cluster: AsyncClient) -> Any:
 
 async def _not_backed_up(_: Request, cluster: AsyncClient) -> Any:
     guests = [row for row in await read_resources(cluster) if row["type"] in GUESTS]
-    read = await cluster.files([backup_jobs.JOBS, backup_jobs.USERS])
+    read = await cluster.files([BACKUP_JOBS, PROXMOX_USERS])
     texts = {file["path"]: file["data"].decode("utf-8", "replace") for file in read["files"]}
-    return backup_jobs.not_backed_up(guests, texts.get(backup_jobs.JOBS, ""), texts.get(backup_jobs.USERS, ""))
+    return backup_jobs.not_backed_up(guests, texts.get(BACKUP_JOBS, ""), texts.get(PROXMOX_USERS, ""))
