@@ -44,6 +44,7 @@ class Verdict:
                       written for corosync. It ends if the lease is not renewed for LOST_RING, and is False in local
                       mode.
     ring_active:      False if the previous verdict ends while the members of a new ring are still exchanging votes.
+    gives_way:        the reason is that this node renounces its quorum, because its disk has failed.
     """
 
     quorate: bool
@@ -57,6 +58,7 @@ class Verdict:
     reason: str
     by_votes: bool = False
     ring_active: bool = True
+    gives_way: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ breaker give no such guarantee anyway, nor do expected votes below the sum of al
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from quorum.options import QuorumOptions, configured_expected
@@ -96,6 +96,14 @@ def objection(
     if not must_meet(old, new):
         return TOO_MUCH
     return "" if _keeps_data(present, then, new, members) else DEVICE_FIRST
+
+
+def is_too_much(objections: Iterable[str]) -> bool:
+    """Return True if a member has refused a change because it must be made in smaller steps.
+
+    Members send each other their objections only as sentences, so TOO_MUCH must keep the words of version 0.3.0.
+    """
+    return any(TOO_MUCH in one for one in objections)  # fixed format
 
 
 def _keeps_data(present: QuorumOptions, then: QuorumOptions, new: VotingNodes, members: Collection[NodeId]) -> bool:

@@ -64,7 +64,7 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
 
 def refusal_reason(verdict: Verdict) -> str:
     """Return the reason for refusing a write. If enough votes are present, also state how many are needed."""
-    if verdict.quorate or verdict.total < verdict.quorum or verdict.reason == GIVING_WAY:
+    if verdict.quorate or verdict.total < verdict.quorum or verdict.gives_way:
         return verdict.reason
     return f"{verdict.reason}; {verdict.quorum} of {verdict.expected} votes needed"
 

@@ -263,7 +263,7 @@ class Votequorum(Service):
         """Set whether this node renounces its quorum (see Electorate.set_abstaining). The verdict ends at once."""
         self._electorate.set_abstaining(abstaining)
         if abstaining and self._syncing:
-            self._report(self._verdict(False, reasons.GIVING_WAY), -math.inf)
+            self._report(self._verdict(False, reasons.GIVING_WAY, gives_way=True), -math.inf)
         self._update_verdict(now)
 
     def prepare_leave(self) -> bool:
@@ -278,7 +278,7 @@ class Votequorum(Service):
 
     def on_leave(self) -> None:
         """Withdraw the verdict at once, because this node is leaving and the others continue without it."""
-        self._report(replace(self._verdict(False, reasons.LEFT), by_votes=False), -math.inf)
+        self._report(replace(self._verdict(False, reasons.LEFT), by_votes=False), -math.inf, is_leaving=True)
         self._members = ()
 
     def set_device(
@@ -577,16 +577,18 @@ class Votequorum(Service):
             if e.quorate and e.device.external and not e.suffice_alone(e.members):
                 verdict = self._verdict(False, reasons.EXTERNAL_VOTE)
             else:
-                verdict = self._verdict(e.quorate, reasons.votes_reason(e, self._device_due, self._name_of))
+                reason = reasons.votes_reason(e, self._device_due, self._name_of)
+                verdict = self._verdict(e.quorate, reason, e.rule is Rule.ABSTAINING and not e.options.forced)
         self._until = until
         # If only the time since the silent nodes' last answer has changed, another report is unnecessary.
         still_lapsed = e.quorate and not verdict.quorate and not self._reported.quorate
-        news = replace(verdict, reason=self._reported.reason) if still_lapsed else verdict
+        last = self._reported
+        news = replace(verdict, reason=last.reason, gives_way=last.gives_way) if still_lapsed else verdict
         if always or news != self._reported:
             self._report(verdict, until)
         self._watch_ring(lapsed, now)
 
-    def _verdict(self, quorate: bool, reason: str) -> Verdict:
+    def _verdict(self, quorate: bool, reason: str, gives_way: bool = False) -> Verdict:
         e = self._electorate
         return Verdict(
             quorate,
@@ -600,12 +602,13 @@ class Votequorum(Service):
             reason,
             e.quorate and not self._ring_lost and not e.options.forced,
             not self._syncing,
+            gives_way,
         )
 
-    def _report(self, verdict: Verdict, until: float) -> None:
+    def _report(self, verdict: Verdict, until: float, is_leaving: bool = False) -> None:
         if verdict.quorate != self._reported.quorate:
             log = self._verdict_log.info if verdict.quorate else self._verdict_log.warning
-            if verdict.reason == reasons.LEFT:  # expected: this node is stopping
+            if is_leaving:  # the loss of quorum is expected
                 log = self._verdict_log.debug
             log(f"{'quorate' if verdict.quorate else 'not quorate'}: {verdict.reason}")
         self._reported, self._until = verdict, until

@@ -10,7 +10,6 @@ from clusterd.cli.root import ROOT
 from clusterd.cli.terminal import is_missing
 from clusterd.client import ClientError, NoDaemon, NoQuorum
 from clusterd.config.defaults import CONFIG_FILE
-from clusterd.control.codes import USUAL_HINTS
 from clusterd.health.quorum_hint import regain_quorum
 from clusterd.lab import layout
 from clusterd.text import printable
@@ -36,7 +35,7 @@ def hint_for(ui: Terminal, error: ClientError) -> str:
 
     Only generic hints are replaced. A specific one may say, for example, that an earlier attempt has made the change.
     """
-    hint, is_usual = error.hint, error.hint in ("", *USUAL_HINTS.values())
+    hint, is_usual = error.hint, error.has_usual_hint
     if type(error) is NoDaemon:  # the arbiter, for example, has an error of its own
         hint = _without_daemon(ui, error, error.reason if is_usual else "")
     elif isinstance(error, NoQuorum) and is_usual:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from transport.errors import ClusterError
 
@@ -22,13 +23,7 @@ MAX_LINE = 511  # bytes, including the newline
 MAX_PATH = 253  # characters; the section names and the key, joined with dots
 MAX_FILE = 256 * 1024
 MAX_PROBLEMS = 100  # reported per file; the others are counted
-EXPECTED = "Expected `KEY: value`, `SECTION {` or `}`"
-UNCLOSED = "Missing closing brace"
-UNOPENED = "Unexpected closing brace"
-_NO_NAME = "Missing section name before opening bracket '{'"
-_AFTER_OPENING = "Extra characters after opening bracket '{'"
-_BESIDE_CLOSING = "Extra characters before or after closing bracket '}'"
-_AT_BRACE = _NO_NAME, _AFTER_OPENING, _BESIDE_CLOSING
+_EXPECTED = "Expected `KEY: value`, `SECTION {` or `}`"
 _RANGES = (0, 0x20), (0x2000, 0x200F), (0x2028, 0x202F), (0x205F, 0x206F), (0xFE00, 0xFE0F)
 BLANKS = "".join(chr(code) for first, last in _RANGES for code in range(first, last + 1)) + (
     "\x7f\x85\xa0\xad\u034f\u061c\u115f\u1160\u1680\u180e\u2800\u3000\u3164\ufeff\uffa0\udca0"
@@ -42,16 +37,24 @@ def show_invisible(text: str) -> str:
     return _INVISIBLE.sub(lambda found: f"<U+{ord(found[0]):04X}>", text)
 
 
+class BraceError(Enum):
+    """The kinds of errors that concern braces. The last two may explain the first."""
+
+    UNBALANCED = auto()  # the numbers of opening and closing braces differ
+    MISPLACED = auto()  # a brace shares its line with the wrong text
+    BARE_WORDS = auto()  # a line has neither a brace nor a colon
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class Problem:
     """An error or a warning about a line of a file. It is printed as FILE:LINE: sentence.
 
-    at_brace: True if the line has a misplaced brace, which may explain why the braces do not match.
+    brace: the kind of error, if it concerns a brace.
     """
 
     line: int
     sentence: str
-    at_brace: bool = field(default=False, compare=False)
+    brace: BraceError | None = field(default=None, compare=False)
 
     def at(self, file: str) -> str:
         return f"{file}:{self.line}: {show_invisible(self.sentence)}"
@@ -182,27 +185,25 @@ def parse(text: bytes, problems: list[Problem]) -> Section:
         if not line or line.startswith("#"):
             continue
         if title is not None and line.startswith("{"):
-            problems.append(
-                Problem(title[0], f"The opening bracket '{{' of {title[1]} must be on the same line", at_brace=True)
-            )
+            sentence = f"The opening bracket '{{' of {title[1]} must be on the same line"
+            problems.append(Problem(title[0], sentence, BraceError.MISPLACED))
             line = title[1] + line
         elif title is not None:
-            problems.append(Problem(title[0], EXPECTED))
+            problems.append(Problem(title[0], _EXPECTED, BraceError.BARE_WORDS))
         title = None
         if not any(mark in line for mark in "{:}"):
             title = number, _text(line)
             continue
-        sentence = _line(line, number, stack, lengths)
-        if sentence:
-            problems.append(Problem(number, sentence, at_brace=sentence in _AT_BRACE))
+        if problem := _line(line, number, stack, lengths):
+            problems.append(problem)
     if title is not None:
-        problems.append(Problem(title[0], EXPECTED))
+        problems.append(Problem(title[0], _EXPECTED, BraceError.BARE_WORDS))
     if len(stack) > 1:
-        problems.append(Problem(max(number, 1), UNCLOSED))
+        problems.append(Problem(max(number, 1), "Missing closing brace", BraceError.UNBALANCED))
     return root
 
 
-def _line(line: str, number: int, stack: list[Section], lengths: list[int]) -> str | None:
+def _line(line: str, number: int, stack: list[Section], lengths: list[int]) -> Problem | None:
     """Add one line to the tree. Return the line's error, or None."""
     if "{" in line:
         before, _, after = line.partition("{")
@@ -214,27 +215,27 @@ def _line(line: str, number: int, stack: list[Section], lengths: list[int]) -> s
         stack.append(section)  # even if it is invalid, because a closing brace follows
         lengths.append(length)
         if not name:
-            return _NO_NAME
+            return Problem(number, "Missing section name before opening bracket '{'", BraceError.MISPLACED)
         if after.strip(BLANKS):
-            return _AFTER_OPENING
+            return Problem(number, "Extra characters after opening bracket '{'", BraceError.MISPLACED)
         if lengths[-1] > MAX_PATH:
-            return "Section path too long"
+            return Problem(number, "Section path too long")
         return None
     if ":" in line:
         before, _, after = line.partition(":")
         name, value = _text(before.strip(BLANKS)), _text(after.strip(BLANKS))
         if not name:
-            return "Key name can't be empty"
+            return Problem(number, "Key name can't be empty")
         if lengths[-1] + 1 + len(name) > MAX_PATH:
-            return "Key path too long"
+            return Problem(number, "Key path too long")
         if name == "ringnumber" and stack[-1].name == "interface":
             name = "linknumber"  # its name before corosync 3
         stack[-1].keys.append(Key(name, value, number))
         return None
     if line != "}":
-        return _BESIDE_CLOSING
+        return Problem(number, "Extra characters before or after closing bracket '}'", BraceError.MISPLACED)
     if len(stack) == 1:
-        return UNOPENED
+        return Problem(number, "Unexpected closing brace", BraceError.UNBALANCED)
     stack.pop().end = number
     lengths.pop()
     return None

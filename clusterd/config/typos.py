@@ -11,7 +11,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from clusterd.config.parser import BLANKS, EXPECTED, UNCLOSED, UNOPENED, Key, Problem, Problems, Section, show_invisible
+from clusterd.config.parser import BLANKS, BraceError, Key, Problem, Problems, Section, show_invisible
 from clusterd.config.sections import SECTIONS, Nodelist, NodeSection, Root, SectionModel, Unused
 from transport.ids import MAX_LINKS
 
@@ -71,13 +71,13 @@ class TypoCheck:
         wrong brace is just before it.
         """
         names = {name for sections in SECTIONS.values() for name in sections}
-        unbalanced = [problem for problem in self._problems if problem.sentence in (UNCLOSED, UNOPENED)]
+        unbalanced = [problem for problem in self._problems if problem.brace is BraceError.UNBALANCED]
         causes = [
             problem
             for problem in self._problems
-            if problem.at_brace
+            if problem.brace is BraceError.MISPLACED
             or (
-                problem.sentence == EXPECTED
+                problem.brace is BraceError.BARE_WORDS
                 and self._lines[problem.line - 1].decode("utf-8", "replace").strip(BLANKS) in names
             )
         ]

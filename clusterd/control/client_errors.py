@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from clusterd.control.codes import EXIT_STATUS
+from clusterd.control.codes import EXIT_STATUS, USUAL_HINTS
 
 
 class ChangeCounter:
@@ -40,6 +40,14 @@ class ClientError(Exception):
         self.hint = hint
         self.node = node
         self.details = details
+
+    @property
+    def has_usual_hint(self) -> bool:
+        """True if the hint is missing or takes no account of the state, so that the caller may find a better one.
+
+        Daemons send a hint only as a sentence, so no code can show this.
+        """
+        return self.hint in ("", *USUAL_HINTS.values())  # fixed format
 
     @property
     def spent(self) -> bool:

@@ -27,7 +27,7 @@ from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recove
 from clusterd.host.waiting import wait_until_async
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.status import ring_text
-from quorum.overlap import TOO_MUCH
+from quorum.overlap import is_too_much
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
 from transport.ids import NodeId
 from transport.witness import RecoveryClaim
@@ -292,7 +292,7 @@ class ManualRecovery:
                 text = amend.next_version(self._node.active_config.config.text, partial(_without, nodes=nodes))
                 await self._pending.run(lambda text=text: self._driver.call_core(self._node.change_config, text))  # type: ignore[misc]
             except ConfigRefused as error:
-                if len(nodes) > 1 and any(TOO_MUCH in problem for problem in error.problems):
+                if len(nodes) > 1 and is_too_much(error.problems):
                     steps = [[node] for node in nodes]
                     continue
                 reason = "; ".join(error.problems)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from clusterd.admin.errors import explain_errors
 from clusterd.auth.audit import find_origin
 from clusterd.client import Client, ClientError, NoQuorum, UsageError
-from clusterd.control.codes import DEFAULT_SOCKET, USUAL_HINTS
+from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.health.quorum_hint import regain_quorum
 from clusterd.text import printable
 from clusterd.web.worker.messages import MAX_OUTPUT, Order
@@ -144,7 +144,7 @@ class Job:
         return self.status
 
     def _find_hint(self, error: ClientError) -> str:
-        if isinstance(error, NoQuorum) and error.hint in ("", *USUAL_HINTS.values()):
+        if isinstance(error, NoQuorum) and error.has_usual_hint:
             with suppress(ClientError):
                 return f"nothing was changed; {regain_quorum(self.client.status())}"
         return error.hint
