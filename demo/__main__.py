@@ -23,6 +23,7 @@ from rich.status import Status as Spinner
 from rich.text import Text
 
 from clusterd.client import Client, ClientError, NoQuorum
+from clusterd.host.waiting import Deadline
 from clusterd.lab import actions, waiting
 from clusterd.lab.layout import Lab
 
@@ -145,8 +146,7 @@ class Demo:
             trees = {(store["revision"], store["digest"]) for store in stores}
             if len(trees) == 1:
                 break
-            _check(time.monotonic() < deadline, f"the files differ: {sorted(trees)}")
-            time.sleep(0.05)
+            _check(Deadline(deadline - time.monotonic()).sleep(0.05), f"the files differ: {sorted(trees)}")
         ((revision, digest),) = trees
         return [f"all three have revision {revision}, digest {digest[:16]}..."]
 

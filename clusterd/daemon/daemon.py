@@ -61,6 +61,7 @@ from clusterd.host import interfaces, network_card, proxmox
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
 from clusterd.host.systemd import Notifier
+from clusterd.host.waiting import wait_until_async
 from clusterd.node.build import SavedNode, build_node
 from clusterd.node.events import GroupRoom, LeaseUpdate, NodeEvent
 from clusterd.node.restored_snapshot import SnapshotRestored
@@ -393,10 +394,7 @@ class Daemon:
         self._verifier.close()
         self._driver.call_core(self.node.leave)
         self.handlers.refuse_all()
-        for _ in range(20):
-            await asyncio.sleep(LEAVE_GRACE / 5)
-            if self.node.left:
-                break
+        await wait_until_async(lambda: self.node.left, 4 * LEAVE_GRACE, LEAVE_GRACE / 5)
         await asyncio.sleep(LEAVE_GRACE)  # for the second copy of the leave message
         self._periodic.close()
         if self._following_names is not None:

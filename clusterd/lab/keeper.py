@@ -22,10 +22,7 @@ import os
 import select
 import signal
 import sys
-
-TYPE_CHECKING = False  # importing typing would slow down the start of each node
-if TYPE_CHECKING:
-    from typing import Any
+from typing import Any
 
 
 def keep(directory: str, command: list[str], web: WebService | None = None, services: str = "") -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
@@ -23,7 +22,7 @@ from clusterd.admin.report import Report
 from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
-from clusterd.host.waiting import wait_until
+from clusterd.host.waiting import Deadline, wait_until
 from clusterd.state.node_paths import NodePaths
 from transport.ids import NodeId
 from transport.io.files import write_durably
@@ -175,19 +174,20 @@ def agree_on_key(
     compare:  receives the fingerprint, and raises ClientError unless the operator confirms that all nodes show it.
     """
     lockstep, name = changeover.lockstep, changeover.config.name_of
-    others, since, known = changeover.expected - {lockstep.me}, time.monotonic(), None
+    others, known = changeover.expected - {lockstep.me}, None
+    silence, deadline = Deadline(_REPORT_DELAY), Deadline(_DEADLINE)
     agreement = KeyAgreement(lockstep.me, others, os.urandom(authkey.IDENTITY), os.urandom(authkey.NEW_KEY))
     with reports.exchange_reports(lockstep, agreement):
         while missing := agreement.missing():
             if with_key := reports.other_key.intersection(missing):
                 raise _refuse_new_key(changeover, min(with_key))
             names = [name(node) for node in missing]
-            if time.monotonic() - since > _DEADLINE:
+            if not deadline.left:
                 raise Timeout(f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {', '.join(names)}", _TOGETHER)
-            if missing != known and time.monotonic() - since > _REPORT_DELAY:
+            if missing != known and not silence.left:
                 announce(names)
                 known = missing
-            time.sleep(_POLL)
+            deadline.sleep(_POLL)
         key, fingerprint = agreement.result()
         if others:
             compare(fingerprint)
@@ -210,14 +210,16 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
     announce: called when a stage takes more than a few seconds, and whenever the reason for waiting changes.
     """
     lockstep, name = changeover.lockstep, changeover.config.name_of
-    stage, since, known = lockstep.stage, time.monotonic(), None
+    stage, known = lockstep.stage, None
+    silence, deadline = Deadline(_REPORT_DELAY), Deadline(_DEADLINE)
     assert lockstep.has_key
     changeover.commit_facts()
     with reports.exchange_reports(lockstep):
         for missing in changeover.run():
-            time.sleep(_POLL)
+            deadline.sleep(_POLL)
             if lockstep.stage != stage:
-                stage, since, known = lockstep.stage, time.monotonic(), None
+                stage, known = lockstep.stage, None
+                silence, deadline = Deadline(_REPORT_DELAY), Deadline(_DEADLINE)
             running = {node for node, report in lockstep.reports.items() if not report.facts.get("dry_run")}
             running -= reports.find_silent(_REPORT_DELAY)
             absent = tuple(name(node) for node in missing if node != lockstep.me and node not in running)
@@ -229,10 +231,10 @@ def run(changeover: HostChangeover, reports: Channel, announce: Callable[[Waitin
                 absent if absent and changeover.begun else (),
                 missing == [lockstep.me],
             )
-            if waiting != known and time.monotonic() - since > _REPORT_DELAY:
+            if waiting != known and not silence.left:
                 announce(waiting)
                 known = waiting
-            if time.monotonic() - since > _DEADLINE:
+            if not deadline.left:
                 awaited = "quorum" if waiting.quorum else ", ".join(waiting.nodes) or "Pacemaker"
                 text = f"gave up after waiting {_DEADLINE / 60:.0f} minutes for {awaited}"
                 if changeover.begun:

@@ -20,6 +20,7 @@ from pydantic import ValidationError
 
 from clusterd.admin.surroundings import find_surroundings
 from clusterd.control.errors import first_problem
+from clusterd.host.children import start_detached
 from clusterd.web.new_host.host_requests import MAX_REQUEST, Create, Join, ListNetworks, read_request
 from clusterd.web.worker.messages import Line, Order, decode
 
@@ -94,12 +95,12 @@ class SetupRequests:
             self._send({"error": str(error)})
 
     def _run(self, request: Create | Join) -> None:
-        process = subprocess.Popen(
+        process = start_detached(  # closing the terminal must not interrupt the command
             self._command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            start_new_session=True,  # closing the terminal must not interrupt the command
+            cwd=None,
         )
         self.running = not request.dry_run
         try:

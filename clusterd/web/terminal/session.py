@@ -14,6 +14,7 @@ import termios
 import time
 from collections.abc import Sequence
 
+from clusterd.host.children import start_detached
 from clusterd.host.kernel import open_process
 from clusterd.web.terminal.flow import OutputFlow
 from clusterd.web.terminal.messages import Input, InvalidMessage, Lines
@@ -39,12 +40,12 @@ class Session:
         termios.tcsetattr(inside, termios.TCSANOW, modes)
         self._resize(24, 80)
         environment = {**os.environ, "TERM": "xterm-256color"}
-        self._program = subprocess.Popen(
+        self._program = start_detached(
             command,
             stdin=inside,
             stdout=inside,
             stderr=inside,
-            start_new_session=True,
+            cwd=None,
             preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),  # so that Ctrl+C and job control work
             env=environment,
         )
