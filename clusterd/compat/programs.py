@@ -15,7 +15,7 @@ from importlib import import_module
 from clusterd.auth.credentials import Authority, Peer
 from clusterd.compat.fencing import FencingPrograms
 from clusterd.compat.ipc.connection import Connection
-from clusterd.compat.service import Client, Credentials, EventObserver, IpcService, RingObserver
+from clusterd.compat.service import AccessRules, Client, Credentials, EventObserver, IpcService, RingObserver
 from clusterd.control.compat_services import SERVICES
 from clusterd.control.log_kinds import Topic
 from clusterd.control.reserved_names import is_own_group, is_reserved_group
@@ -64,34 +64,40 @@ class Refusal:
 class CompatServices:
     """All services of one daemon. The daemon passes the node's events to `on_event`.
 
+    authority:   the rights of local users.
+    record:      records who has made a change.
+    change_votes: sets a node's votes as `clusterctl node set` does. Raises ClusterError.
     services:    name -> service. All services of corosync are created together, in the order of SERVICES.
-    allows:      returns True if the keys `uidgid.*` let a program use corosync's services. Set by the service cmap.
-    trusts:      returns True if root has admitted a program on this host. Set by the service cmap.
-    authority:   the rights of local users. Set by the daemon.
-    record:      records who has made a change. Set by the daemon.
-    change_votes: sets a node's votes as `clusterctl node set` does. Raises ClusterError. Set by the daemon.
     connections: open connections, in the order in which they were opened. The values have no meaning.
     closed:      name of a service -> the number of its closed connections.
     refusals:    the most recently refused or disconnected programs.
     fencing:     receives every group that a program joins or leaves, from the service cpg.
     """
 
-    def __init__(self, node: Node, handlers: NodeHandlers, log: Log) -> None:
+    def __init__(
+        self,
+        node: Node,
+        handlers: NodeHandlers,
+        log: Log,
+        *,
+        authority: Authority,
+        record: Callable[[Peer, Topic, str], None],
+        change_votes: Callable[[int, int], Awaitable[None]],
+    ) -> None:
         self.node = node
         self.handlers = handlers
         self.log = log
+        self.authority = authority
+        self._record = record
+        self.change_votes = change_votes
         self.services: dict[str, IpcService] = {}
-        self.allows: Callable[[Credentials], bool] = lambda credentials: False
-        self.trusts: Callable[[Credentials], bool] = lambda credentials: False
-        self.authority = Authority()
-        self.record: Callable[[Peer, Topic, str], None] = lambda caller, topic, text: None
-        self.change_votes: Callable[[int, int], Awaitable[None]]
         self.connections: dict[Connection, None] = {}
         self.closed: Counter[str] = Counter()
         self.refusals: deque[Refusal] = deque(maxlen=32)
         self.fencing = FencingPrograms(node, handlers, log)
         self._change: ConfigurationChange | None = None  # the last regular one
         self._verdict: Verdict | None = None  # the one that activated the ring of `_change`
+        self._access_rules: list[AccessRules] = []
         self._event_observers: list[EventObserver] = []
         self._ring_observers: list[RingObserver] = []
 
@@ -139,7 +145,8 @@ class CompatServices:
 
     def check_access(self, credentials: Credentials) -> int:
         """Implement `IpcService.check_access` with the access rule that all of corosync's services share."""
-        if credentials.uid != 0 and credentials.gid != 0 and not self.allows(credentials):
+        is_root = 0 in (credentials.uid, credentials.gid)
+        if not is_root and not any(one.admits(credentials) for one in self._access_rules):
             return errno.EACCES
         return 0 if self.in_ring else errno.EAGAIN
 
@@ -148,12 +155,12 @@ class CompatServices:
 
         As on the local socket, a user who is admitted only through corosync.conf does not have this right.
         """
-        return credentials.uid == 0 or credentials.gid == 0 or self.trusts(credentials)
+        return 0 in (credentials.uid, credentials.gid) or any(one.trusts(credentials) for one in self._access_rules)
 
     def record_change(self, client: Client, text: str) -> None:
         """Record what a program has changed. text: starts with a verb in the past tense."""
         found = client.credentials
-        self.record(Peer(found.pid, found.uid, found.gid), "change", f"{text}, with {client.name}")
+        self._record(Peer(found.pid, found.uid, found.gid), "change", f"{text}, with {client.name}")
 
     def may_join(self, credentials: Credentials, group: bytes) -> bool:
         """Return True if a program may join a process group."""
@@ -177,6 +184,8 @@ class CompatServices:
         module, _, factory = path.partition(":")
         service: IpcService = getattr(import_module(module), factory)(self)
         self.services[name] = service
+        if isinstance(service, AccessRules):
+            self._access_rules.append(service)
         if isinstance(service, EventObserver):
             self._event_observers.append(service)
         if isinstance(service, RingObserver):

@@ -139,3 +139,16 @@ class EventObserver(Protocol):
     def on_event(self, event: NodeEvent) -> None:
         """Handle an event of the node. If the event activates a ring, this is called before `on_ring_active`."""
         ...
+
+
+@runtime_checkable
+class AccessRules(Protocol):
+    """A service that decides which users other than root may use corosync's services."""
+
+    def admits(self, credentials: Credentials) -> bool:
+        """Return True if the keys `uidgid.*` let a program use corosync's services."""
+        ...
+
+    def trusts(self, credentials: Credentials) -> bool:
+        """Return True if root has admitted a program on this host."""
+        ...

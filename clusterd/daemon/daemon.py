@@ -56,7 +56,7 @@ from clusterd.daemon.periodic import PeriodicTasks
 from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
-from clusterd.daemon.votes import change_votes
+from clusterd.daemon.votes import VoteChanger
 from clusterd.host import interfaces, network_card, proxmox
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
@@ -269,10 +269,10 @@ class Daemon:
             TreeChanged: self._on_tree_changed,
         }
         """Handlers of the events of each message and write. These events do not concern `programs`."""
-        self.programs = CompatServices(node, handlers, self._log)
-        self.programs.authority = self.authority
-        self.programs.change_votes = partial(change_votes, self._options.socket)
-        self.programs.record = handlers.record.add
+        votes = VoteChanger(self._options.socket)
+        self.programs = CompatServices(
+            node, handlers, self._log, authority=self.authority, record=handlers.record.add, change_votes=votes.change
+        )
         self._event_log = EventLog(
             node, self._log, self._notify, handlers.on_event, self._write_history, loop.call_later
         )

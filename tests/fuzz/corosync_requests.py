@@ -15,6 +15,7 @@ from tests.clusterd.compat.corosync.cmap import requests as cmap
 from tests.clusterd.compat.corosync.cmap.requests import request
 from tests.clusterd.compat.corosync.test_cpg import GROUP, fragment_request, join_request, multicast_request, named
 from tests.clusterd.compat.fake_client import FakeClient
+from tests.clusterd.compat.services import create_services
 from tests.clusterd.memory import MemoryCluster
 from tests.clusterd.server.handlers.group_world import Driven, turns
 from tests.clusterd.server.handlers.views import views_of
@@ -64,8 +65,7 @@ def _create_services() -> CompatServices:
     changes = dict.fromkeys(("reload", "set_expected", "configure", "config_confirmed"), _refuse)
     driven.backend.admin = cast(Any, SimpleNamespace(stop_node=lambda *_: None, cancel_wait=lambda: None, **changes))
     driven.backend.views = views_of(memory, node)
-    programs = CompatServices(node, driven.backend, SilentLog())
-    programs.change_votes = _refuse
+    programs = create_services(node, driven.backend, SilentLog(), change_votes=_refuse)
     for event in events:
         programs.on_event(event)
     programs.create("corosync")

@@ -14,6 +14,7 @@ from clusterd.compat.service import Credentials
 from clusterd.control import compat_services as table
 from clusterd.node.events import NodeEvent
 from quorum.events import Verdict
+from tests.clusterd.compat.services import create_services
 from tests.transport.security.world import ListLog
 from transport.events import ConfigurationChange, MergingChange
 from transport.ids import RingId
@@ -56,7 +57,7 @@ def programs(monkeypatch: pytest.MonkeyPatch) -> CompatServices:
     rows = {"first": f"{__name__}:Service", "second": f"{__name__}:Other"}
     monkeypatch.setitem(table.SERVICES, "corosync", rows)
     monkeypatch.setattr("clusterd.compat.programs.import_module", lambda name: sys.modules[name])
-    return CompatServices(cast(Any, None), cast(Any, None), ListLog())
+    return create_services(None, None, ListLog())
 
 
 def test_a_ring_is_active_after_its_first_verdict(programs: CompatServices) -> None:
@@ -105,18 +106,18 @@ def test_other_users_need_permission(programs: CompatServices) -> None:
     programs.on_event(verdict(NEW))
     assert programs.check_access(Credentials(1, uid=1000, gid=0)) == 0
     assert programs.check_access(Credentials(1, uid=1000, gid=1000)) == errno.EACCES
-    programs.allows = lambda credentials: credentials.gid == 1000
+    programs._access_rules.append(Mock(admits=lambda credentials: credentials.gid == 1000))
     assert programs.check_access(Credentials(1, uid=1000, gid=1000)) == 0
 
 
 def test_a_refusal_is_outdated_when_its_user_is_admitted():
     """`clusterctl compat status` must not repeat the command that has admitted the user. Other problems remain."""
-    programs = CompatServices(cast(Any, None), cast(Any, None), ListLog())
+    programs = create_services(None, None, ListLog())
     programs.services["cpg"] = cast(Any, programs)  # its `check_access` is that of all services of corosync
     user = Credentials(pid=7, uid=108, gid=113)
     programs.refusals.append(Refusal(1.0, "cpg", user, "attrd", "refused", "no permission", denied=True))
     programs.refusals.append(Refusal(1.0, "cpg", user, "attrd", "disconnected", "internal error"))
     reasons = [f"refused: no permission; to grant it, run `{programs.refusals[0].fix}`", "disconnected: internal error"]
     assert [one["reason"] for one in programs.describe()["refused"]] == reasons
-    programs.allows = lambda credentials: credentials == user
+    programs._access_rules.append(Mock(admits=lambda credentials: credentials == user))
     assert [one["reason"] for one in programs.describe()["refused"]] == reasons[1:]

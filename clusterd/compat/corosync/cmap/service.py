@@ -24,7 +24,7 @@ _RELOADS = "config.totemconfig_reload_in_progress", "config.reload_in_progress"
 
 
 class Cmap:
-    """The service `cmap`."""
+    """The service `cmap`. It also implements `AccessRules`."""
 
     name = "cmap"
     max_message = 1 << 16
@@ -38,8 +38,8 @@ class Cmap:
         self._statistics = Statistics(self._read_statistics, loop)
         self._members = runtime.MemberKeys(self.settings.keys)
         self._access = AccessList(self.settings.keys, loop, programs.log)
-        programs.allows = self._access.admits
-        programs.trusts = self._access.trusts
+        self.admits = self._access.admits
+        self.trusts = self._access.trusts
         config = self._node.active_config.config
         self.settings.keys.replace((), {**runtime.service_keys(), **self._configured(config)})
         self._access.load(config.text)

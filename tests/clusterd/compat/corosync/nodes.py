@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import struct
 from types import SimpleNamespace
-from typing import Any, cast
 from unittest.mock import patch
 
 from clusterd.compat.ipc.messages import RESPONSE_HEADER, CsError
-from clusterd.compat.programs import CompatServices
 from clusterd.compat.service import IpcService, Session
 from clusterd.control.compat_services import SERVICES
 from tests.clusterd.compat.fake_client import FakeClient
+from tests.clusterd.compat.services import create_services
 from tests.clusterd.memory import MemoryCluster
 from tests.clusterd.server.handlers.views import views_of
 from transport.core import SilentLog
@@ -71,8 +70,9 @@ class CompatNode:
         self.admin = SimpleNamespace()
         self.logged: list[str] = []
         handlers = SimpleNamespace(views=views_of(memory, self.node), admin=self.admin)
-        self.programs = CompatServices(self.node, cast(Any, handlers), SilentLog())
-        self.programs.record = lambda caller, topic, text: self.logged.append(text)
+        self.programs = create_services(
+            self.node, handlers, SilentLog(), record=lambda caller, topic, text: self.logged.append(text)
+        )
         self._reported = 0
         self.pass_events()
         created = {name: SERVICES["corosync"][name] for name in ("quorum", "votequorum", "cfg")}

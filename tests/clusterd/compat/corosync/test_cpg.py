@@ -12,9 +12,9 @@ import pytest
 from clusterd.compat.corosync import cpg, cpg_messages
 from clusterd.compat.corosync.cpg import Cpg, CpgSession
 from clusterd.compat.ipc.messages import CsError
-from clusterd.compat.programs import CompatServices
 from clusterd.control import compat_services as table
 from tests.clusterd.compat.fake_client import FakeClient
+from tests.clusterd.compat.services import create_services
 from tests.clusterd.server.handlers.group_world import World, turns
 from transport.core import SilentLog
 from transport.groups import GroupChange, GroupMessage, Member, Reason
@@ -112,7 +112,7 @@ class CpgWorld(World):
         super().__init__(nodes, settled=False)
         self.cpg: dict[int, Cpg] = {}
         for number, driven in self.driven.items():
-            services = CompatServices(self.memory.hosts[number].node, driven.backend, SilentLog())
+            services = create_services(self.memory.hosts[number].node, driven.backend, SilentLog())
             services.create("corosync")
             self.cpg[number] = cast(Cpg, services.services["cpg"])
             driven.observer = services.on_event

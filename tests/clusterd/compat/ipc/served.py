@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, cast
 
 from clusterd.compat.ipc import messages
 from clusterd.compat.ipc.server import IpcServer
@@ -17,6 +16,7 @@ from clusterd.compat.listener.handshake import Acceptor
 from clusterd.compat.listener.shared_files import SharedFiles
 from clusterd.compat.programs import CompatServices
 from clusterd.compat.service import Client, Credentials
+from tests.clusterd.compat.services import create_services
 from tests.transport.security.world import ListLog
 
 ECHO, EVENTS, IGNORE, POSTPONE, FAIL, DISCONNECT = range(6)
@@ -87,7 +87,7 @@ class Site:
 async def site(place: Path) -> AsyncIterator[Site]:
     """Run the server and the listener. place: a directory for the private socket."""
     loop, log = asyncio.get_running_loop(), ListLog()
-    services = CompatServices(cast(Any, None), cast(Any, None), log)
+    services = create_services(None, None, log)
     service = EchoService()
     services.services[service.name] = service
     server = IpcServer(loop, str(place / "clusterd.sock"), services, loop.call_soon, log)

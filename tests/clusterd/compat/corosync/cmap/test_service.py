@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import logging
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
 from clusterd.compat.corosync.cmap.service import Cmap
-from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
 from clusterd.config.schema import ClusterConfig
 from clusterd.control import compat_services as table
@@ -17,6 +16,7 @@ from clusterd.reconfig.active_config import ConfigApplied
 from quorum.events import QuorumStatus, Verdict
 from tests.clusterd.compat.corosync.cmap.requests import PREFIX, call, changes, get, list_keys, set_key, track
 from tests.clusterd.compat.fake_client import FakeClient
+from tests.clusterd.compat.services import create_services
 from tests.clusterd.config.samples import config_of, three
 from transport.errors import Refused
 from transport.events import ConfigurationChange
@@ -35,7 +35,7 @@ class World:
         self.node = SimpleNamespace(me=1, active_config=SimpleNamespace(config=config_of(three()), resolve={}))
         self.node.votequorum = SimpleNamespace(status=lambda: cast(QuorumStatus, SimpleNamespace(verdict=self.verdict)))
         handlers = SimpleNamespace(admin=SimpleNamespace(cancel_wait=self.cancel_wait))
-        self.programs = CompatServices(cast(Any, self.node), cast(Any, handlers), logging.getLogger("cmap"))
+        self.programs = create_services(self.node, handlers, logging.getLogger("cmap"))
         self.programs.create("corosync")
         for event in (ConfigurationChange(True, RING, (1, 2), joined=(1, 2)), self.verdict):
             self.programs.on_event(event)
