@@ -231,11 +231,15 @@ class ManualRecovery:
         client = self._node.device.client
         return client is not None and client.vote.connected and client.vote.witness
 
+    async def _change_config(self, edit: amend.Edit) -> None:
+        """Apply an edit to the active configuration on all members. Raises the errors of `PendingChanges.run`."""
+        text = amend.next_version(self._node.active_config.config.text, edit)
+        await self._pending.run(lambda: self._driver.call_core(self._node.change_config, text))
+
     async def _remove_arbiter(self, done: list[Step], reason: str) -> None:
         device = self._node.active_config.config.device
         assert device is not None
-        text = amend.next_version(self._node.active_config.config.text, device_section.remove_device)
-        await self._pending.run(lambda: self._driver.call_core(self._node.change_config, text))
+        await self._change_config(device_section.remove_device)
         done.append({"what": "arbiter", "text": f"the arbiter {device.host} removed, because {reason}"})
 
     async def _lead(self, done: list[Step], arbiter: bool) -> None:
@@ -289,8 +293,7 @@ class ManualRecovery:
             nodes = steps.pop(0)
             names = self._names(nodes)
             try:
-                text = amend.next_version(self._node.active_config.config.text, partial(_without, nodes=nodes))
-                await self._pending.run(lambda text=text: self._driver.call_core(self._node.change_config, text))  # type: ignore[misc]
+                await self._change_config(partial(_without, nodes=nodes))
             except ConfigRefused as error:
                 if len(nodes) > 1 and is_too_much(error.problems):
                     steps = [[node] for node in nodes]
