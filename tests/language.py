@@ -15,6 +15,7 @@ import ast
 import re
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -50,13 +51,37 @@ def searches(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr | None]]:
         yield node.value, None
 
 
+def own_constants(tree: ast.Module) -> dict[str, ast.expr]:
+    return {ast.unparse(one.targets[0]): one.value for one in tree.body if isinstance(one, ast.Assign)}
+
+
+@cache
+def constants_of(module: str) -> dict[str, ast.expr]:
+    """Return the constants of one of the project's modules, or none for any other name."""
+    path = ROOT / f"{module.replace('.', '/')}.py"
+    return own_constants(ast.parse(path.read_text())) if path.exists() else {}
+
+
+def imported_constants(tree: ast.Module) -> dict[str, ast.expr]:
+    """Return the constants of other modules, by the names that they have here: `NAME` or `module.NAME`."""
+    found = {}
+    for one in tree.body:
+        if isinstance(one, ast.ImportFrom) and one.module:
+            for alias in one.names:
+                name = alias.asname or alias.name
+                found |= {f"{name}.{key}": value for key, value in constants_of(f"{one.module}.{alias.name}").items()}
+                found |= {name: value for key, value in constants_of(one.module).items() if key == alias.name}
+    return found
+
+
 def decisions_by_words(tree: ast.Module, lines: list[str]) -> Iterator[int]:
     """Yield the lines on which the code depends on the words of a sentence."""
-    constants = {ast.unparse(one.targets[0]): one.value for one in tree.body if isinstance(one, ast.Assign)}
+    constants = imported_constants(tree) | own_constants(tree)
     for node in ast.walk(tree):
         for wanted, searched in searches(node):
-            # Equality with a named constant survives rewording. A search for one in a longer text does not.
-            value = constants.get(wanted.id, wanted) if searched and isinstance(wanted, ast.Name) else wanted
+            is_named = isinstance(wanted, ast.Name | ast.Attribute)
+            value = constants.get(ast.unparse(wanted), wanted) if is_named else wanted
+            value = ast.List([key for key in value.keys if key]) if isinstance(value, ast.Dict) else value
             parts = (
                 value.elts if isinstance(value, ast.Tuple | ast.Set | ast.List) else getattr(value, "values", [value])
             )

@@ -219,7 +219,7 @@ def _is_uncertain(kind: str, value: Any) -> bool:
     """Return True if a statement may stop the evaluation of its rule, depending on unknown facts."""
     if kind == "xt":  # an extension of iptables, whose options nft does not show
         return value is None or (value["type"] != "target" and value["name"] != "comment")
-    return kind in _UNCERTAIN or (kind == "set" and "stmt" in value)
+    return kind in _UNCERTAIN or (kind == "set" and "stmt" in value)  # fixed format
 
 
 def _any(answers: Iterable[bool | None]) -> bool | None:

@@ -157,7 +157,7 @@ def sort_problems(found: Iterable[Problem]) -> list[Problem]:
         unique,
         key=lambda one: (
             one["severity"] != "error",
-            _ORDER.index(one["check"]) if one["check"] in _ORDER else len(_ORDER),
+            _ORDER.index(one["check"]) if one["check"] in _ORDER else len(_ORDER),  # fixed format
             one["node"] or 0,
         ),
     )
