@@ -24,7 +24,6 @@ from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
-from clusterd.host.memory import release_startup_memory
 from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from clusterd.host.sockets import listen
 from clusterd.host.systemd import Notifier
@@ -121,7 +120,6 @@ async def serve(listening: limits.LimitedSocket, path: str, names: list[str], lo
         following = log_failure(loop.create_task(changes.follow()))
         app = make_app(all_routes(path, client, changes, listening.admit), identity.is_own_name)
         server = Server(Forwarding(app, listening.proxies, listening.count_for_client), identity)
-        release_startup_memory()
         notify.ready("listening")
         log.info(f"listening on port {port}")
         serving = loop.create_task(server.serve_with_certificate(listening))
