@@ -64,13 +64,14 @@ def constants_of(module: str) -> dict[str, ast.expr]:
 
 def imported_constants(tree: ast.Module) -> dict[str, ast.expr]:
     """Return the constants of other modules, by the names that they have here: `NAME` or `module.NAME`."""
-    found = {}
+    found: dict[str, ast.expr] = {}
     for one in tree.body:
         if isinstance(one, ast.ImportFrom) and one.module:
             for alias in one.names:
                 name = alias.asname or alias.name
                 found |= {f"{name}.{key}": value for key, value in constants_of(f"{one.module}.{alias.name}").items()}
-                found |= {name: value for key, value in constants_of(one.module).items() if key == alias.name}
+                if alias.name in constants_of(one.module):
+                    found[name] = constants_of(one.module)[alias.name]
     return found
 
 
