@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+from tests.harness.examples import command_lines, example
 from tests.harness.hosts import run_parallel
 from tests.harness.waiting import wait_until
 from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines
@@ -16,6 +17,15 @@ from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two
 
 def run_on_both(one: Machine, two: Machine, line: str) -> list[str]:
     return run_parallel(lambda: one.run(line), lambda: two.run(line))
+
+
+def follow(one: Machine, two: Machine, lines: list[str]) -> None:
+    """Run lines of an example on the nodes that their comments name, by default on both. mkfs gets its confirmation."""
+    for line in lines:
+        command, _, where = (part.strip() for part in line.partition(" # "))
+        machines = {"on one node": [one], "on the same node": [one], "on the other nodes": [two]}.get(where, [one, two])
+        for machine in machines:
+            machine.run(f"echo y | {command}" if command.startswith("mkfs") else command)
 
 
 def wait_for(machine: Machine, line: str) -> None:
@@ -33,7 +43,9 @@ def start_dlm(one: Machine, two: Machine) -> None:
     """The cluster changes to corosync's token timeout when dlm_controld connects."""
     assert "= 600\n" in one.run("corosync-cmapctl -g runtime.config.totem.token")
     # The only fence agent always fails, so DLM waits for `dlm_tool fence_ack`.
-    run_on_both(one, two, "mkdir -p /etc/dlm && echo 'fence_all /bin/false' >/etc/dlm/dlm.conf && systemctl start dlm")
+    run_on_both(one, two, "mkdir -p /etc/dlm && echo 'fence_all /bin/false' >/etc/dlm/dlm.conf")
+    _, *start = example("docs/how-to/use-shared-storage.md", "apt install").splitlines()  # the image has the packages
+    follow(one, two, start)
     wait_for(two, "corosync-cmapctl -g runtime.config.totem.token | grep '= 3000'")
     run_on_both(one, two, "dlm_tool join trial")
     wait_for(one, "dlm_tool ls trial | grep 'members *1 2'")
@@ -42,21 +54,18 @@ def start_dlm(one: Machine, two: Machine) -> None:
 
 def share_volumes(one: Machine, two: Machine) -> None:
     """With lvmlockd, only one node can activate a volume exclusively."""
-    for machine in (one, two):
-        machine.run("echo 'global { use_lvmlockd = 1 }' >/etc/lvm/lvmlocal.conf && systemctl start lvmlockd")
-    one.run("vgcreate --shared shared /dev/vdb")
-    two.run("vgchange --lock-start shared")
-    one.run("lvcreate -n gfs2 -L 512M shared && lvcreate -n ocfs2 -L 512M shared")
+    run_on_both(one, two, "echo 'global { use_lvmlockd = 1 }' >/etc/lvm/lvmlocal.conf")
+    *create, activate = example("docs/how-to/use-shared-storage.md", "vgcreate").splitlines()
+    follow(one, two, create)
+    one.run("lvcreate -n ocfs2 -L 512M shared && lvchange -aey shared/gfs2")
     status, output = two.attempt("lvchange -aey shared/gfs2")
     assert status != 0 and "locked by other host" in output, output
     one.run("vgchange -an shared")
-    run_on_both(one, two, "vgchange -asy shared")
+    follow(one, two, [activate])
 
 
 def share_files(one: Machine, two: Machine, kind: str) -> None:
     """Both nodes see the same files, and flock excludes the other node. Node 2 keeps the lock."""
-    for machine in (one, two):
-        machine.run(f"mkdir /mnt/{kind} && mount -t {kind} /dev/shared/{kind} /mnt/{kind}")
     one.run(f"echo from n1 >/mnt/{kind}/file")
     assert two.run(f"cat /mnt/{kind}/file") == "from n1\n"
     one.run(f"flock -n /mnt/{kind}/file true")
@@ -66,13 +75,12 @@ def share_files(one: Machine, two: Machine, kind: str) -> None:
 
 
 def use_gfs2(one: Machine, two: Machine) -> None:
-    one.run("mkfs.gfs2 -q -O -p lock_dlm -t prod:files -j 2 -J 8 /dev/shared/gfs2")
+    follow(one, two, example("docs/how-to/use-shared-storage.md", "mkfs.gfs2").splitlines())
     share_files(one, two, "gfs2")
 
 
 def use_ocfs2(one: Machine, two: Machine) -> None:
-    run_on_both(one, two, "modprobe -a ocfs2 ocfs2_stack_user && echo pcmk >/sys/fs/ocfs2/cluster_stack")
-    one.run("mkfs.ocfs2 -q -N 2 --cluster-stack=pcmk --cluster-name=prod /dev/shared/ocfs2")
+    follow(one, two, example("docs/how-to/use-shared-storage.md", "mkfs.ocfs2").splitlines())
     share_files(one, two, "ocfs2")
 
 
@@ -88,28 +96,24 @@ def recover(one: Machine, two: Machine) -> None:
         one.run(f"echo alone >/mnt/{kind}/file && sync")
 
 
-def mount_again(machine: Machine) -> None:
-    machine.run("systemctl start dlm lvmlockd && vgchange --lock-start shared && vgchange -asy shared")
-    assert machine.run("mount /dev/shared/gfs2 /mnt/gfs2 && cat /mnt/gfs2/file") == "alone\n"
-
-
 def rejoin(one: Machine, two: Machine) -> None:
     """The fenced node mounts the file system again."""
     two.power_on()
-    mount_again(two)
+    two.run("systemctl start dlm lvmlockd && vgchange --lock-start shared && vgchange -asy shared")
+    assert two.run("mount /dev/shared/gfs2 /mnt/gfs2 && cat /mnt/gfs2/file") == "alone\n"
 
 
 def restart_clusterd(one: Machine, two: Machine) -> None:
     """A restart is refused while DLM runs. Without DLM, the node restarts and is not fenced."""
     assert "dlm_controld does not survive" in two.run("! clusterctl node restart")
-    two.run("umount /mnt/gfs2 && vgchange -an shared && vgchange --lock-stop shared")
-    two.run("lvmlockctl --stop-lockspaces --wait 1 && systemctl stop lvmlockd dlm && clusterctl node restart")
-    mount_again(two)
+    for line in command_lines(example("docs/how-to/use-shared-storage.md", "node restart")):
+        two.run(line)
+    assert two.run("cat /mnt/gfs2/file") == "alone\n"
 
 
 def start_sbd(one: Machine, two: Machine) -> None:
     """sbd starts with corosync.service, and counts as a program that fences."""
-    run_on_both(one, two, "modprobe softdog && systemctl enable sbd && systemctl start corosync")
+    follow(one, two, example("docs/how-to/use-shared-storage.md", "softdog").splitlines())
     for machine in (one, two):
         wait_for(machine, "journalctl -u sbd | grep 'Servant cluster is healthy'")
     wait_for(one, "clusterctl status --verbose | grep 'sbd can fence'")
