@@ -19,6 +19,7 @@ TOOLS="
     sshd:openssh-server ssh:openssh-client rrdcached:rrdcached
     corosync:corosync corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd corosync-notifyd:corosync-notifyd
     ha_cluster_exporter:prometheus-hacluster-exporter dlm_controld:dlm-controld ctdbd:ctdb
+    age:age certbot:certbot pebble:pebble nginx:nginx fail2ban-server:fail2ban /usr/share/doc/python3-systemd:python3-systemd
     pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh
 "
 

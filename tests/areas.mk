@@ -7,7 +7,7 @@
 # NAME.online   set if it downloads packages, and therefore cannot run in a network of its own
 
 AREAS := project transport quorum store daemon simulator mutants node joining arbiter mount guests web network \
-	install compat importing torture fuzz stories device bench pacemaker compiled packages vm
+	install compat importing torture fuzz stories device bench pacemaker compiled documented packages vm
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
 project.then = $(MAKE) check && for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
 project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml conftest.py Makefile .ci
@@ -82,7 +82,7 @@ web.minutes := 5
 
 install.tests := tests/live/install
 install.code := systemd $(wildcard packaging/*.sh) packaging/locks clusterd/admin/processes clusterd/state cfs/io
-install.minutes := 4
+install.minutes := 5
 
 compat.tests := tests/live/compat
 compat.code := clusterd/compat
@@ -108,13 +108,18 @@ compiled.tests := tests/packaging tests/live/packages/test_compiled.py
 compiled.code := packaging/compile packaging/repo.sh setup.py
 compiled.minutes := 8
 
+documented.tests := tests/live/packages/test_documented_installations.py
+documented.code := packaging/debian $(wildcard packaging/*.sh) docs/start/install.md $(wildcard docs/how-to/install-*.md)
+documented.minutes := 10
+documented.online := yes
+
 packages.tests := tests/live/packages/test_debian_package.py
 packages.code := packaging/debian $(wildcard packaging/*.sh) packaging/locks systemd
 packages.minutes := 25
 packages.online := yes
 
 vm.then = place=$$(mktemp -d) && $(PY) -m tests.vm $$place/storage && $(PY) -m tests.vm.guests $$place/guests && rm -r $$place
-vm.code := tests/vm
+vm.code := tests/vm docs/how-to/use-shared-storage.md
 vm.minutes := 35
 vm.online := yes
 

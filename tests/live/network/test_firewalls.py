@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.examples import command_lines, example
 from tests.harness.hosts import NamespaceHost, hosts
 from tests.harness.waiting import wait_until
 
@@ -161,3 +162,31 @@ def test_r131_firewalld_follows_the_cluster(tmp_path: Path) -> None:
         wait_until(lambda: rules() == rule)
         two.ctl("leave", "--yes")
         wait_until(lambda: rules() == "")
+
+
+@pytest.mark.needs("ufw", "firewalld", "curl")
+@pytest.mark.parametrize(
+    ("program", "enable"),
+    [
+        ("nft", f"echo '{STATEFUL.replace(', 8006', '')}' | nft -f -"),
+        ("ufw", "ufw --force enable"),
+        ("firewall-cmd", "mkdir -p /run/dbus && dbus-daemon --system --fork && firewalld"),
+    ],
+    ids=["nftables", "ufw", "firewalld"],
+)
+def test_the_documented_rule_admits_only_the_joining_host(program: str, enable: str, tmp_path: Path) -> None:
+    rules = command_lines(example("docs/how-to/open-the-firewall.md", "8006"))
+    (rule,) = [line for line in rules if line.startswith(program)]
+    with hosts(tmp_path, ["hp1", "hp2", "other"]) as (one, two, other):
+
+        def connects(host: NamespaceHost) -> bool:
+            request = "curl", "--insecure", "--connect-timeout", "2", f"https://{one.address()}:8006/join"
+            return host.run(*request, check=False).returncode == 0
+
+        one.ctl("create", "prod")
+        wait_until(lambda: connects(two))
+        one.run_line(enable)
+        wait_until(lambda: not connects(two))
+        one.run_line(rule.replace("10.0.0.4", two.address()))
+        wait_until(lambda: connects(two))
+        assert not connects(other)
