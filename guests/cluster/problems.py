@@ -106,4 +106,4 @@ def _started(status: Status) -> int:
     return round(status["time"] - status["node"]["uptime_s"])
 
 
-SOURCE = ProblemSource(KEY, list_files, find_problems, "guests.cli.doctor:CHECKS")
+SOURCE = ProblemSource(KEY, list_files, find_problems, "guests.admin.doctor:CHECKS")

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from clusterd.host.process_stat import read_stat
-from guests.cli import doctor
+from guests.admin import doctor
 from guests.qemu import allowed, paths
 from guests.qemu.paths import HostPaths, write_record
 from tests.clusterd.admin.doctor.rows import shown
