@@ -90,6 +90,17 @@ def parse_duration(text: str) -> float:
     return float(int(found[1]) * {unit[0]: span for unit, span in _TIME_UNITS}[found[2] or "s"])
 
 
+def parse_seconds(text: str) -> float:
+    """Convert a number of seconds, which may have a fraction. Raises ValueError unless it is within an hour."""
+    try:
+        value = float(text)
+    except ValueError:
+        value = 0.0
+    if not 0 < value <= 3600:
+        raise ValueError("expected a number of seconds, greater than 0 and at most 3600")
+    return value
+
+
 def format_moment(then: float, clock: str = "%H:%M") -> str:
     """Return a Unix time as `11:29`, with the date if it is not today's. clock: the format for today's times."""
     local = time.localtime(then)

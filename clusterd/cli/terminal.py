@@ -96,7 +96,8 @@ class Terminal:
     def client(self) -> Client:
         """Return a client for the daemon.
 
-        If the web service runs this command for a user, the client has only that user's permissions.
+        During an update, the web service of version 0.3 may still run this command for a user. The client then has
+        only that user's permissions.
         """
         from clusterd.auth.audit import find_origin
         from clusterd.client import Client

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from clusterd.client import ClientError
+from clusterd.text import parse_seconds
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -74,16 +75,6 @@ def one_of(*words: str) -> Value:
     return Value(parse, lambda ui, typed: words)
 
 
-def _seconds(text: str) -> float:
-    try:
-        value = float(text)
-    except ValueError:
-        value = 0.0
-    if not 0 < value <= 3600:
-        raise ValueError("expected a number of seconds, greater than 0 and at most 3600")
-    return value
-
-
 def completion_client(ui: Terminal) -> Client:
     """Return a client that gives up quickly, so that the shell does not hang."""
     from clusterd.client import Client  # needs msgpack, which the host of an arbiter lacks
@@ -114,7 +105,7 @@ def _lab_nodes(ui: Terminal, typed: str) -> list[str]:
     return [word for ident in (lab.ids if lab else ()) for word in (str(ident), f"n{ident}")]
 
 
-SECONDS = Value(_seconds)
+SECONDS = Value(parse_seconds)
 REVISION = number(0, 2**63 - 1)
 LOCAL_FILE = Value()
 """A file or directory on this host. The shell completes it."""

@@ -7,6 +7,7 @@ clusterd.services   a module that takes --socket, --lab   a word for `lab up --w
 clusterd.problems   a ProblemSource
 clusterd.storages   a function that allows the storages of the tree on this host (admin/storages.py)
 clusterd.pages      a Section (web/sections.py)
+clusterd.workflows  a table like WORKFLOWS (web/worker/)  the first word of its dialogs' commands
 clusterd.metrics    a coroutine function that takes a client and returns metrics (web/metrics/exposition.py)
 """
 

@@ -21,7 +21,6 @@ from clusterd.client.errors import from_wire
 from clusterd.control.codes import EXIT_STATUS
 from clusterd.host.program import module_command, module_environment
 from clusterd.web.worker.messages import MAX_OUTPUT, Line, Order, decode
-from clusterd.web.worker.workflows import WORKFLOWS
 from transport.io.failures import log_child_failure
 
 MAX_RUNNING = 4
@@ -202,7 +201,7 @@ class Commands:
         }
         try:
             process = await asyncio.create_subprocess_exec(
-                *module_command("clusterd.web.worker" if order.workflow in WORKFLOWS else "clusterd.cli.for_pages"),
+                *module_command("clusterd.web.worker"),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.STDOUT,
@@ -253,5 +252,5 @@ def _session_of(credential: str) -> str:
 
 def _check_values(order: Order) -> None:
     """Raise UsageError if a value contains a NUL character, which a command line cannot contain."""
-    if any("\0" in text for text in (*order.values.values(), *order.words)):
+    if any("\0" in text for text in order.values.values()):
         raise UsageError("NUL characters are not allowed")

@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from clusterd.client import AsyncClient, ClientError, UsageError
 from clusterd.paths import STORAGES
 from clusterd.text import format_size
 from guests.admin.image_import import Source, examine_image, find_paths, write_image
-from guests.admin.session import Result, Session
+from guests.admin.session import Session
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management
 from guests.config import counter
 from guests.config.guest_file import guest_path
 from guests.config.storage import Storages
 
+MEMORY_RANGE = (16, 1 << 24)
+"""The least and the most memory of a new guest, in MiB."""
+CORES_RANGE = (1, 1024)
+_UNITS = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _DEFAULTS = {"memory": "2048", "cpu": "x86-64-v2-AES"}
 _DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
 
@@ -46,7 +50,38 @@ class NewGuest(NamedTuple):
     demo: bool = False
 
 
-async def create_guest(session: Session, vmid: int | None, node_name: str | None, new: NewGuest) -> Result:
+class Created(TypedDict):
+    """A new guest. path: its file in the tree."""
+
+    id: int
+    node: str
+    path: str
+
+
+class Destroyed(TypedDict):
+    """A guest that has been removed, and its last node."""
+
+    id: int
+    node: str
+
+
+class Reserved(TypedDict):
+    """A free guest number. reserved_s: the seconds for which nobody else is given it; 0 after a dry run."""
+
+    id: int
+    reserved_s: float
+
+
+def parse_disk(text: str) -> tuple[str, int]:
+    """Convert `STORAGE:SIZE` to the storage and bytes. The size is in GiB, unless it ends with M or T."""
+    storage, _, size = text.partition(":")
+    digits, unit = (size[:-1], _UNITS[size[-1]]) if size[-1:] in _UNITS else (size, _UNITS["G"])
+    if not (storage and digits.isascii() and digits.isdigit() and 0 < int(digits) * unit <= 1 << 50):
+        raise ValueError("expected STORAGE:SIZE, such as local:32 for 32 GiB")
+    return storage, int(digits) * unit
+
+
+async def create_guest(session: Session, vmid: int | None, node_name: str | None, new: NewGuest) -> Created:
     """Create a guest and its disks. By default, it gets the next free number and belongs to this node."""
     node, path = await tree.require_node(session.cluster, node_name), new.image
     if new.demo and path:
@@ -99,8 +134,17 @@ async def _import(session: Session, source: Source, vmid: int, node: str, storag
         raise
 
 
-async def destroy_guest(session: Session, guest: tree.Guest) -> Result:
-    """Remove a stopped guest, its disks and their copies. Raises Conflict if its file has changed since it was read."""
+async def destroy_guest(
+    session: Session, vmid: int, confirm: Callable[[tree.Guest], Awaitable[None]] | None
+) -> Destroyed:
+    """Remove a stopped guest, its disks and their copies. Raises Conflict if its file changes during the confirmation.
+
+    confirm: raises ClientError unless the user confirms; None if the user has already confirmed.
+    """
+    guest = await session.read_guest(vmid)
+    await session.join_group()  # a user without permission should not be asked
+    if confirm is not None:
+        await confirm(guest)
     done = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
     for node in done["copies"]:
         try:
@@ -111,7 +155,7 @@ async def destroy_guest(session: Session, guest: tree.Guest) -> Result:
     return {"id": guest.vmid, "node": guest.node}
 
 
-async def reserve_number(cluster: AsyncClient, *, dry_run: bool) -> Result:
+async def reserve_number(cluster: AsyncClient, *, dry_run: bool) -> Reserved:
     """Reserve the next free guest number."""
     if not dry_run:
         await require_own_management(cluster)

@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict, cast
 
 from clusterd.admin.report import Report
 from clusterd.client import ClientError, Failed, UsageError
 from clusterd.paths import DATACENTER
 from clusterd.text import format_age
-from guests.admin.session import Result, Session
+from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.orphans import read_takers
 from guests.cluster.overview import GuestRow, read_overview, read_reports
 from guests.cluster.tree import Guest
 from guests.config.options import read_workers
+
+DEFAULT_MAX_PAUSE = 2.0  # seconds
 
 
 class Transfer(NamedTuple):
@@ -41,27 +43,91 @@ class Takeover(NamedTuple):
     protected: bool
 
 
-async def migrate(session: Session, vmid: int, node: str, transfer: Transfer, *, online: bool, dry_run: bool) -> Result:
+_Origin = TypedDict("_Origin", {"from": str})
+
+
+class _Route(_Origin):
+    """The answer of a guest's node to `migrate`.
+
+    type:    `secure`, or `insecure` if the memory is not encrypted.
+    address: the address of `node` that receives the data.
+    disks:   the local volumes that are copied.
+    pause_s: the seconds for which the guest was paused; None if it was not running, and after a dry run.
+    """
+
+    node: str
+    online: bool
+    type: str
+    address: str
+    disks: list[str]
+    pause_s: float | None
+
+
+class Migrated(_Route):
+    """A migration that is complete or, after a dry run, possible."""
+
+    id: int
+    dry_run: bool
+    changed: bool
+
+
+class Unmoved(TypedDict):
+    """A guest that was already on the wanted node. `changed` is False."""
+
+    id: int
+    node: str
+    changed: bool
+
+
+class DrainedGuest(TypedDict):
+    """A guest of a drained node, with either its new node or the error that made it stay."""
+
+    id: int
+    node: str | None
+    error: dict[str, Any] | None
+
+
+class Drained(TypedDict):
+    """A node that was to be emptied, and the outcome for each of its guests."""
+
+    node: str
+    dry_run: bool
+    guests: list[DrainedGuest]
+
+
+class Taken(_Origin):
+    """A takeover that is complete or, after a dry run, possible. copy_time: see Takeover."""
+
+    id: int
+    node: str
+    copy_time: float | None
+    changed: bool
+    dry_run: bool
+
+
+async def migrate(
+    session: Session, vmid: int, node: str, transfer: Transfer, *, online: bool, dry_run: bool
+) -> Migrated | Unmoved:
     """Move a guest and its local disks to `node`. online: move it even if it is running."""
     guest = await session.read_guest(vmid)
     if guest.node == node:
         return await _report_no_change(session, guest)
     options = {**transfer._asdict(), "online": online, "dry_run": dry_run}
-    moved = await session.ask_owner(guest, "migrate", node=node, wishes=options)
+    moved = cast(_Route, await session.ask_owner(guest, "migrate", node=node, wishes=options))
     if moved["online"] and moved["type"] == "insecure":
         session.report.warn("insecure: anyone on that network can read the guest's memory")
     session.report(_describe_move(vmid, moved, dry_run))
     return {"id": vmid, **moved, "dry_run": dry_run, "changed": not dry_run}
 
 
-async def _report_no_change(session: Session, guest: Guest) -> Result:
+async def _report_no_change(session: Session, guest: Guest) -> Unmoved:
     """Report that a guest is already on the wanted node. Raises NoQuorum, because only a quorate node can know that."""
     await tree.catch_up(session.cluster)
     session.report(f"guest {guest.vmid} is already on {guest.node}; nothing was changed")
     return {"id": guest.vmid, "node": guest.node, "changed": False}
 
 
-def _describe_move(vmid: int, moved: Result, dry_run: bool) -> str:
+def _describe_move(vmid: int, moved: _Route, dry_run: bool) -> str:
     if dry_run:
         parts = [*moved["disks"], *(["its memory"] if moved["online"] else [])]
         copied = f", copying {' and '.join(parts)} to {moved['address']}" if parts else ""
@@ -71,7 +137,7 @@ def _describe_move(vmid: int, moved: Result, dry_run: bool) -> str:
     return f"guest {vmid} runs on {moved['node']} now; it was paused for {moved['pause_s'] * 1000:.0f} ms"
 
 
-async def drain(session: Session, node: str, target: str | None, transfer: Transfer, *, dry_run: bool) -> Result:
+async def drain(session: Session, node: str, target: str | None, transfer: Transfer, *, dry_run: bool) -> Drained:
     """Move all guests away from `node`, the largest first. The result has an `error` for each guest that stays.
 
     target: the node that receives all guests, or None to choose the best node for each.
@@ -87,7 +153,7 @@ async def drain(session: Session, node: str, target: str | None, transfer: Trans
         free = {(await tree.require_node(cluster, target))["name"]: 0}
     workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, DATACENTER)).text))
 
-    async def move(row: GuestRow) -> Result:
+    async def move(row: GuestRow) -> DrainedGuest:
         async with workers:
             try:
                 moved = await _move_away(session, row, free, {**transfer._asdict(), "online": True, "dry_run": dry_run})
@@ -103,7 +169,7 @@ async def drain(session: Session, node: str, target: str | None, transfer: Trans
     return {"node": source, "dry_run": dry_run, "guests": results}
 
 
-async def _move_away(session: Session, row: GuestRow, free: dict[str, int], options: dict[str, Any]) -> Result:
+async def _move_away(session: Session, row: GuestRow, free: dict[str, int], options: dict[str, Any]) -> _Route:
     """Move a guest to the best node that can run it. free: each node's free MiB; the guest's memory is subtracted."""
     holders = {copy["node"] for copy in row["copies"]}
     refusal: ClientError = Failed("clusterd-guests is not running on any other node")
@@ -119,7 +185,10 @@ async def _move_away(session: Session, row: GuestRow, free: dict[str, int], opti
             refusal = error
             continue
         session.check_aborted()
-        return checked if options["dry_run"] else await session.ask(row["node"], "migrate", **arguments, wishes=options)
+        moved = (
+            checked if options["dry_run"] else await session.ask(row["node"], "migrate", **arguments, wishes=options)
+        )
+        return cast(_Route, moved)
     raise refusal
 
 
@@ -131,7 +200,7 @@ async def take(
     confirm: Callable[[Takeover], Awaitable[None]],
     *,
     dry_run: bool,
-) -> Result:
+) -> Taken | Unmoved:
     """Give a guest of the offline node `source` to another node.
 
     target:  the new owner, or None for the node with the newest copy.
@@ -150,8 +219,14 @@ async def take(
         await confirm(Takeover(found["fenced"], found["copy_time"], found["protected"]))
         await session.ask(target, "take", vmid=vmid, node=source, confirmed=found["confirm"])
     session.report(f"{target} can take guest {vmid}" if dry_run else f"guest {vmid} belongs to {target} now")
-    result = {"id": vmid, "from": source, "node": target, "copy_time": found["copy_time"]}
-    return {**result, "changed": not dry_run, "dry_run": dry_run}
+    return {
+        "id": vmid,
+        "from": source,
+        "node": target,
+        "copy_time": found["copy_time"],
+        "changed": not dry_run,
+        "dry_run": dry_run,
+    }
 
 
 async def _choose_taker(session: Session, guest: Guest) -> str:
@@ -162,7 +237,7 @@ async def _choose_taker(session: Session, guest: Guest) -> str:
     return max(copies, key=lambda name: (copies[name], name == me), default=me)
 
 
-def _report_findings(report: Report, source: str, target: str, found: Result) -> None:
+def _report_findings(report: Report, source: str, target: str, found: dict[str, Any]) -> None:
     report(f"the cluster is quorate, and {source} is not a member")
     report(f"{target} has the guest's hardware, bridges and storages")
     if then := found["copy_time"]:

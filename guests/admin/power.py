@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Literal
+from typing import Any, Literal, TypedDict
 
 from clusterd.client import ClientError, Failed
 from clusterd.text import join_first
-from guests.admin.session import Result, Session
+from guests.admin.session import Session
 from guests.cluster import boot_order, tree
 
 _OUTCOMES = {
@@ -19,9 +19,27 @@ _OUTCOMES = {
 }
 
 
+class Switched(TypedDict):
+    """A guest after a change of its power state. state: `running` or `stopped`."""
+
+    id: int
+    node: str
+    state: str
+    changed: bool
+
+
+class Released(TypedDict):
+    """The guests that were released, those of them that were started, and those that stay held."""
+
+    released: list[int]
+    started: list[int]
+    held: list[int]
+    dry_run: bool
+
+
 async def switch(
     session: Session, vmid: int, operation: Literal["start", "shutdown", "stop", "reset"], **arguments: Any
-) -> Result:
+) -> Switched:
     """Change a guest's power state. arguments: those of the operation in guests/service/power.py."""
     guest, (state, outcome) = await session.read_guest(vmid), _OUTCOMES[operation]
     changed = (await session.ask_owner(guest, operation, **arguments))["changed"]
@@ -29,7 +47,7 @@ async def switch(
     return {"id": vmid, "node": guest.node, "state": state, "changed": changed}
 
 
-async def release(session: Session, confirm: Callable[[], Awaitable[None]], start: str, *, dry_run: bool) -> Result:
+async def release(session: Session, confirm: Callable[[], Awaitable[None]], start: str, *, dry_run: bool) -> Released:
     """Release all held guests, and start those that would start after a boot. Raises Failed if any does not start.
 
     confirm: raises ClientError unless the user confirms that the original cluster is off.

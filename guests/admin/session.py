@@ -18,9 +18,8 @@ from guests.cluster.tree import Guest
 
 PROGRESS_TIMEOUT = 300.0
 """Seconds to wait for an operation that reports nothing, for example because a storage hangs or quorum is lost."""
-
-Result = dict[str, Any]
-"""The result of a workflow, as `--json` prints it."""
+LOG_EVERY = 5
+"""Where a line of progress cannot replace the previous one, as in a file or on a page, only every fifth is shown."""
 
 
 class ProgressReport(Report, Protocol):
@@ -67,7 +66,7 @@ class Session:
         await self._membership.aclose()
         self._exchange = None
 
-    async def ask(self, name: str, operation: str, /, *, quiet: bool = False, **arguments: Any) -> Result:
+    async def ask(self, name: str, operation: str, /, *, quiet: bool = False, **arguments: Any) -> dict[str, Any]:
         """Run an operation on the node `name`, and return its result. quiet: report only warnings."""
         exchange, node = await self.join_group(), await tree.require_node(self.cluster, name)
         timeout = PROGRESS_TIMEOUT + (arguments.get("timeout") or 0)
@@ -86,7 +85,7 @@ class Session:
                 self._calls.discard(call)
                 self.report.on_operations(len(self._calls))
 
-    async def ask_owner(self, guest: Guest, operation: str, **arguments: Any) -> Result:
+    async def ask_owner(self, guest: Guest, operation: str, **arguments: Any) -> dict[str, Any]:
         """Run an operation on a guest's node. If that node is offline, the error suggests how to recover the guest."""
         node = await tree.require_node(self.cluster, guest.node)
         try:

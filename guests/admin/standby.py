@@ -3,38 +3,90 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TypedDict, cast
 
-from clusterd.client import ClientError, Conflict
+from clusterd.client import ClientError, Conflict, UsageError
 from clusterd.paths import REPLICATION_JOBS
 from clusterd.text import format_age
-from guests.admin.session import Result, Session
+from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
 from guests.config import jobs
 
 
-async def protect(session: Session, guest: Guest, patience: int, *, dry_run: bool) -> Result:
+class Protected(TypedDict):
+    """The protection of a guest.
+
+    patience_s:      the seconds that it survives without quorum.
+    restart_after_s: the seconds from the failure of its node until its restart.
+    nodes:           the nodes that can restart it.
+    asks:            they only have a copy of its disks, so they wait for `guest take`.
+    """
+
+    id: int
+    patience_s: int
+    restart_after_s: float
+    nodes: list[str]
+    asks: bool
+    dry_run: bool
+
+
+class Unprotected(TypedDict):
+    """A guest without protection. changed: it was protected before."""
+
+    id: int
+    changed: bool
+
+
+class Replicated(TypedDict):
+    """A guest's copy on `node`. every_s: the seconds between its updates. bytes: the size of this update."""
+
+    id: int
+    node: str
+    every_s: float
+    bytes: int
+
+
+class ReplicationStopped(TypedDict):
+    """A guest that is not copied to `node`. changed: a job or a copy was removed."""
+
+    id: int
+    node: str
+    changed: bool
+
+
+async def protect(session: Session, guest: Guest, patience: int, *, dry_run: bool) -> Protected:
     """Let other nodes restart a guest if its node fails. patience: the seconds that it survives without quorum."""
     done = await session.ask_owner(guest, "protect", patience=patience, dry_run=dry_run)
     session.report(f"guest {guest.vmid} {'can be' if dry_run else 'is'} protected")
-    return {"id": guest.vmid, **done, "dry_run": dry_run}
+    return cast(Protected, {"id": guest.vmid, **done, "dry_run": dry_run})
 
 
-async def unprotect(session: Session, vmid: int) -> Result:
+async def unprotect(session: Session, vmid: int) -> Unprotected:
     done = await session.ask_owner(await session.read_guest(vmid), "unprotect")
     outcome = "is no longer protected" if done["changed"] else "was not protected; nothing was changed"
     session.report(f"guest {vmid} {outcome}")
-    return {"id": vmid, **done}
+    return cast(Unprotected, {"id": vmid, **done})
 
 
-async def replicate(session: Session, vmid: int, node: str, schedule: str | None) -> Result:
-    """Copy a guest's local disks to `node` now, and add a job that repeats this. schedule: see config/jobs.py."""
+async def replicate(
+    session: Session, vmid: int, node: str, schedule: str | None, *, remove: bool
+) -> Replicated | ReplicationStopped:
+    """Copy a guest's local disks to `node` now, and add a job that repeats this.
+
+    schedule: see config/jobs.py.
+    remove:   remove the job and the copy instead.
+    """
+    if remove and schedule:
+        raise UsageError("--every and --remove cannot be combined")
+    if remove:
+        return await _stop_replication(session, vmid, node)
     done = await session.ask_owner(await session.read_guest(vmid), "replicate", node=node, schedule=schedule)
     session.report(f"{done['node']} has a copy of guest {vmid}, which is updated every {format_age(done['every_s'])}")
-    return {"id": vmid, **done}
+    return cast(Replicated, {"id": vmid, **done})
 
 
-async def stop_replication(session: Session, vmid: int, node: str) -> Result:
+async def _stop_replication(session: Session, vmid: int, node: str) -> ReplicationStopped:
     """Remove a replication job and then its copy. This works even if the guest or one of the nodes no longer exists."""
     cluster, report = session.cluster, session.report
     await session.join_group()

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 from clusterd.client import Client, ClientError, ConfigRefused, Denied, UsageError
 from clusterd.host.deadlines import call_within
@@ -18,22 +18,39 @@ from guests.qemu import allowed, paths
 _TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
 
 
-def list_storages(client: Client, *, is_host: bool) -> list[dict[str, Any]]:
+class StorageRow(TypedDict):
+    """A place for volumes. name: the storage that uses it, or None if it is allowed but unused."""
+
+    name: str | None
+    place: str
+    allowed: bool
+
+
+class PlaceChanged(TypedDict):
+    """A change of the list. allowed: all places in it afterwards. changed: one sentence, or none without a change."""
+
+    place: str
+    allowed: list[str]
+    dry_run: bool
+    changed: list[str]
+
+
+def list_storages(client: Client, *, is_host: bool) -> list[StorageRow]:
     """Return this node's storages, followed by the allowed places that no storage uses.
 
     is_host: False for a lab's node, which allows all storages.
     """
     text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
     listed = allowed.read_allowed(paths.ALLOWED) if is_host else None
-    rows: list[dict[str, Any]] = []
+    rows: list[StorageRow] = []
     for storage in Storages(text, client.status()["node"]["name"]).usable():
         place = _find_place(storage)
         rows.append({"name": storage.name, "place": place, "allowed": listed is None or place in listed})
     unused = [place for place in listed or () if all(row["place"] != place for row in rows)]
-    return rows + [{"name": None, "place": place, "allowed": True} for place in unused]
+    return rows + [StorageRow(name=None, place=place, allowed=True) for place in unused]
 
 
-def allow(given: str, *, dry_run: bool) -> dict[str, Any]:
+def allow(given: str, *, dry_run: bool) -> PlaceChanged:
     """Allow volumes in a directory, `lvm:GROUP` or `zfs:DATASET`. Raises UsageError for a system directory."""
     place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     if place not in listed and allowed.is_dangerous(place):
@@ -42,7 +59,7 @@ def allow(given: str, *, dry_run: bool) -> dict[str, Any]:
     return _save(place, listed, listed if place in listed else [*listed, place], "allowed", dry_run)
 
 
-def withdraw(given: str, *, dry_run: bool) -> dict[str, Any]:
+def withdraw(given: str, *, dry_run: bool) -> PlaceChanged:
     """Remove a place from the list. Its volumes stay."""
     place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     place = given if given in listed else place  # it may have become a link
@@ -63,7 +80,7 @@ def _resolve(given: str) -> str:
         raise UsageError(error.message, "`clusterctl storage list` shows the place of each storage") from None
 
 
-def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> dict[str, Any]:
+def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> PlaceChanged:
     changed = [] if after == before else [f"{place} {'would be' if dry_run else 'is'} {outcome} on this host"]
     if changed and not dry_run:
         allowed.write_allowed(paths.ALLOWED, after)

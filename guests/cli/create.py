@@ -11,32 +11,31 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, MEMBER, Value, number
 from clusterd.config.datacenter import LEAST_ID, MAX_ID
-from guests.admin.create import NewGuest, create_guest, destroy_guest, reserve_number
+from guests.admin.create import (
+    CORES_RANGE,
+    MEMORY_RANGE,
+    NewGuest,
+    create_guest,
+    destroy_guest,
+    parse_disk,
+    reserve_number,
+)
 from guests.admin.session import Session
+from guests.admin.summaries import describe_start
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
-
-_UNITS = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
-
-
-def _parse_disk(text: str) -> tuple[str, int]:
-    """Convert `STORAGE:SIZE` to the storage and bytes. The size is in GiB, unless it ends with M or T."""
-    storage, _, size = text.partition(":")
-    digits, unit = (size[:-1], _UNITS[size[-1]]) if size[-1:] in _UNITS else (size, _UNITS["G"])
-    if not (storage and digits.isascii() and digits.isdigit() and 0 < int(digits) * unit <= 1 << 50):
-        raise ValueError("expected STORAGE:SIZE, such as local:32 for 32 GiB")
-    return storage, int(digits) * unit
+from guests.cluster.tree import Guest
 
 
 @command
 @argument("vmid", "its number; default: the next free one", number(LEAST_ID, MAX_ID), metavar="ID", required=False)
 @click.option("--name", metavar="NAME", help="a name like that of a host")
-@click.option("--memory", metavar="MIB", type=number(16, 1 << 24), help="memory in MiB; default: 2048")
-@click.option("--cores", metavar="N", type=number(1, 1024), help="number of processors; default: 1")
+@click.option("--memory", metavar="MIB", type=number(*MEMORY_RANGE), help="memory in MiB; default: 2048")
+@click.option("--cores", metavar="N", type=number(*CORES_RANGE), help="number of processors; default: 1")
 @click.option(
     "--disk",
     "disks",
     metavar="STORAGE:SIZE",
-    type=Value(_parse_disk),
+    type=Value(parse_disk),
     multiple=True,
     help="add a disk, such as local:32 for 32 GiB",
 )
@@ -56,7 +55,7 @@ async def create(ui: Terminal, session: Session, vmid: int | None, on: str | Non
     To change a guest later, edit its file and restart it.
     """
     result = await create_guest(session, vmid, on, NewGuest(**settings))
-    print_result(ui, result, f"To start it, run: {start_command(ui, result['id'])}")
+    print_result(ui, result, describe_start(start_command(ui, result["id"])))
 
 
 @command
@@ -65,11 +64,12 @@ async def create(ui: Terminal, session: Session, vmid: int | None, on: str | Non
 @with_session
 async def destroy(ui: Terminal, session: Session, vmid: int, yes: bool) -> None:
     """Remove a stopped guest and its disks."""
-    guest = await session.read_guest(vmid)
-    await session.join_group()  # a user without permission should not be asked
-    name = f" ({guest.keys['name'][:128]!r})" if "name" in guest.keys else ""
-    await ask_user(session, f"Destroy guest {vmid}{name} and all its disks?", yes)
-    print_result(ui, await destroy_guest(session, guest))
+
+    async def confirm(guest: Guest) -> None:
+        name = f" ({guest.keys['name'][:128]!r})" if "name" in guest.keys else ""
+        await ask_user(session, f"Destroy guest {vmid}{name} and all its disks?", yes)
+
+    print_result(ui, await destroy_guest(session, vmid, confirm))
 
 
 @command

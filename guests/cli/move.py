@@ -14,10 +14,11 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, SECONDS, Value, number, one_of
-from clusterd.text import format_age, format_ids
+from clusterd.text import format_age
 from guests.admin import move
-from guests.admin.move import Takeover, Transfer
+from guests.admin.move import DEFAULT_MAX_PAUSE, Takeover, Transfer
 from guests.admin.session import Session
+from guests.admin.summaries import describe_remaining, describe_takeover
 from guests.cli.runner import ask_user, guest_id, other_node, print_result, start_command, with_session
 from guests.config.options import parse_network
 
@@ -32,7 +33,11 @@ def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:
         "--type", "kind", metavar="TYPE", type=_TYPE, help="secure, or insecure to leave the memory unencrypted"
     )
     @click.option(
-        "--max-pause", metavar="S", type=SECONDS, default=2.0, help="stop the guest for at most S seconds; default: 2"
+        "--max-pause",
+        metavar="S",
+        type=SECONDS,
+        default=DEFAULT_MAX_PAUSE,
+        help="stop the guest for at most S seconds; default: 2",
     )
     @click.option("--bwlimit", metavar="K", type=number(0, 1 << 40), help="copy at most K KiB per second; 0: no limit")
     @options.dry_run
@@ -75,10 +80,10 @@ async def drain(ui: Terminal, session: Session, node: str, to: str | None, trans
     one with the most free memory. Exits 1 if any guest stays.
     """
     result = await move.drain(session, node, to, transfer, dry_run=dry_run)
-    if left := [guest["id"] for guest in result["guests"] if guest["error"]]:
+    if remaining := describe_remaining(result):
         if ui.json:
             ui.print_json(result)
-        print_error(f"{len(left)} of {len(result['guests'])} guests stay on {result['node']}: {format_ids(left)}")
+        print_error(remaining)
         return 1
     print_result(ui, result)
     return 0
@@ -107,8 +112,7 @@ async def take(
         if takeover.copy_time:
             age = format_age(time.time() - takeover.copy_time)
             await ask_user(session, f"Use the copy that is {age} old?", use_copy, "--use-copy")
-        by_hand = f"To start it, run: {start_command(ui, vmid)}"
-        notes.append("It is protected, so it starts by itself." if takeover.protected else by_hand)
+        notes.append(describe_takeover(takeover, start_command(ui, vmid)))
 
     result = await move.take(session, vmid, source, to or None, confirm, dry_run=dry_run)
     print_result(ui, result, *notes)

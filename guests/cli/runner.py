@@ -7,7 +7,7 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import wraps
 from typing import Any
@@ -20,11 +20,10 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, number
 from clusterd.client import AsyncClient
 from clusterd.text import printable
-from guests.admin.session import Result, Session
+from guests.admin.session import LOG_EVERY, Session
 
 guest_id = argument("vmid", "the guest's number", number(1, (1 << 32) - 1), metavar="ID")
 other_node = argument("node", "the other node's name", MEMBER)
-_LOG_EVERY = 5  # only every fifth line of progress is written to a file or pipe
 
 
 class _Printer:
@@ -48,7 +47,7 @@ class _Printer:
             return
         if sys.stdout.isatty():
             write(f"\r\x1b[2K    {printable(text)[:74]}")
-        elif self._progress % _LOG_EVERY == 0:
+        elif self._progress % LOG_EVERY == 0:
             write(f"    {printable(text)}\n")
         self._progress += 1
 
@@ -106,7 +105,7 @@ async def ask_user(session: Session, question: str, yes: bool, option: str = "--
     confirm(f"{question} (yes/no)", yes, option)
 
 
-def print_result(ui: Terminal, result: Result, *notes: str) -> None:
+def print_result(ui: Terminal, result: Mapping[str, object], *notes: str) -> None:
     """Print a workflow's result if --json was given, and otherwise the notes."""
     if ui.json:
         ui.print_json({**result, "steps": ui.done, "warnings": ui.warnings})

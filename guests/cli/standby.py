@@ -8,9 +8,9 @@ from clusterd.cli import options
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, number
-from clusterd.client import UsageError
 from guests.admin import standby
 from guests.admin.session import Session
+from guests.admin.summaries import describe_protection
 from guests.cli.runner import guest_id, other_node, print_result, with_session
 from guests.config.jobs import schedule_for
 from guests.config.protection import DEFAULT_PATIENCE, MAX_PATIENCE
@@ -35,11 +35,7 @@ async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_
     """
     guest = await session.read_guest(vmid)
     result = await standby.protect(session, guest, patience, dry_run=dry_run)
-    after, nodes = f"{result['restart_after_s']:g} s", " or ".join(result["nodes"])
-    offer = f"offers its copy after {after}, and waits for `clusterctl guest take`"
-    killed = f"Without quorum, it is paused, and killed after {result['patience_s']} s."
-    restarted = f"If {guest.node} fails, {nodes} {offer if result['asks'] else f'restarts it after {after}'}."
-    print_result(ui, result, killed, restarted)
+    print_result(ui, result, *describe_protection(result, guest.node))
 
 
 @command
@@ -64,9 +60,4 @@ async def replicate(ui: Terminal, session: Session, vmid: int, node: str, every:
     Copies at once, and then by the schedule; after the first time, only the
     changed blocks.
     """
-    if remove and every:
-        raise UsageError("--every and --remove cannot be combined")
-    if remove:
-        print_result(ui, await standby.stop_replication(session, vmid, node))
-    else:
-        print_result(ui, await standby.replicate(session, vmid, node, every))
+    print_result(ui, await standby.replicate(session, vmid, node, every, remove=remove))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.terminal import Terminal
@@ -60,6 +58,6 @@ def _require_host(ui: Terminal) -> None:
         raise UsageError("this command changes this host, which is not the selected node", "a lab allows all storages")
 
 
-def _print_change(ui: Terminal, result: dict[str, Any], outcome: str) -> None:
+def _print_change(ui: Terminal, result: storage.PlaceChanged, outcome: str) -> None:
     unchanged = f"{result['place']} is already {outcome} on this host; nothing was changed"
     ui.print_answer(result, lambda: printable(next(iter(result["changed"]), unchanged)))

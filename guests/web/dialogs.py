@@ -98,7 +98,6 @@ def _take(row: GuestRow, overview: Overview) -> Dialog:
         button="Take",
         back="",
         dangerous=True,
-        confirms=True,
     )
 
 
@@ -123,7 +122,7 @@ def _replicate(row: GuestRow, overview: Overview) -> Dialog:
 
 def _destroy(row: GuestRow, overview: Overview) -> Dialog:
     text = "Its file, its disks and their copies are removed. That cannot be undone."
-    dialog = _simple("destroy", "Destroy", text, row, overview, dangerous=True, confirms=True)
+    dialog = _simple("destroy", "Destroy", text, row, overview, dangerous=True)
     return replace(dialog, back="/guests", promise="I no longer need its data")
 
 

@@ -63,7 +63,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Dialog:
-    """A form for one command, whose workflow is in clusterd/web/worker/workflows.py.
+    """A form for one command, whose workflow is in clusterd/web/worker/workflows.py or, for guests, guests/web/.
 
     command:       the command's name, such as `link add`.
     text:          what the command does and what to consider before running it.
@@ -75,7 +75,6 @@ class Dialog:
     dangerous:     the change cannot be undone by another command.
     needs_quorum:  the command fails without quorum.
     previews:      the command has the option --dry-run, whose output is shown while the form is filled in.
-    confirms:      the command asks for confirmation on a terminal. The button replaces this.
     repeatable:    the command has the option --id. If its outcome is unknown, the user can retry with the same id.
     unlimited:     the command may run for hours.
     """
@@ -89,7 +88,6 @@ class Dialog:
     dangerous: bool = False
     needs_quorum: bool = True
     previews: bool = True
-    confirms: bool = False
     facts: tuple[str, ...] = ()
     reveals: str = ""
     promise: str = ""
@@ -137,15 +135,15 @@ class Dialog:
         """The fields that the command line contains."""
         return [field for field in self.fields if field.value not in ("", field.present) and field.type != "secret"]
 
-    def words(self, *further: str) -> list[str]:
-        """Return the arguments of `clusterctl` without secrets. further: options to add."""
+    def words(self) -> list[str]:
+        """Return the arguments of `clusterctl` without secrets."""
         arguments = [
             word
             for field in self._given
             if not field.is_option
             for word in (field.value.split() if field.type == "words" else [field.value])
         ]
-        options = list(further)
+        options = []
         for field in self._given:
             if field.is_option and field.type == "checkbox":
                 options.append(field.name)
@@ -167,11 +165,10 @@ class Dialog:
         return f"{path}?{urlencode(values)}"
 
     def order(self, dry_run: bool, operation_id: str = "") -> Order:
-        """Return the request for a worker process. Add `--yes` if needed, because the button is the confirmation."""
+        """Return the request for a worker process."""
         values = {field.name: field.value for field in self._given}
         secret = next((field.value for field in self.fields if field.type == "secret"), "")
-        words = self.words(*["--yes"] * self.confirms, *["--dry-run"] * dry_run)
-        return Order(self.command, values, secret, dry_run, operation_id, words)
+        return Order(self.command, values, secret, dry_run, operation_id)
 
 
 Build = Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]

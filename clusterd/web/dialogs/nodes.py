@@ -58,7 +58,6 @@ async def remove(request: Request, cluster: AsyncClient, status: Status) -> Dial
         button="Remove",
         back="/nodes",
         dangerous=True,
-        confirms=True,
     )
 
 

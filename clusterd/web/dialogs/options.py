@@ -167,6 +167,5 @@ async def renew_certificates(_: Request, __: AsyncClient, status: Status) -> Dia
         text="Each node does this by itself, once a day and whenever nodes join or leave.",
         fields=(Field("--force", f"Renew that of {status['node']['name']} even if it is not due", type="checkbox"),),
         button="Renew",
-        confirms=True,
         back=BACK,
     )

@@ -42,7 +42,6 @@ async def set_up_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
         ),
         button="Set up",
         back="/nodes#arbiter",
-        confirms=True,
     )
 
 
@@ -63,7 +62,6 @@ async def remove_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
         button="Remove",
         back="/nodes",
         dangerous=True,
-        confirms=True,
     )
 
 

@@ -30,7 +30,7 @@ class CheckPages:
     async def start(self, request: Request, cluster: AsyncClient, _: Status) -> Response:
         (await cluster.connect()).check_change({})
         caller = await caller_of(request, cluster)
-        command = self._commands.start(caller, Order("doctor", words=["doctor", "--json"]), "clusterctl doctor")
+        command = self._commands.start(caller, Order("doctor"), "clusterctl doctor")
         return RedirectResponse(f"/checks/{command.id}", 303)
 
     async def load(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from clusterd.admin.errors import explain_errors
 from clusterd.auth.audit import find_origin
@@ -29,21 +29,28 @@ _INTERRUPTED = 130
 class Job:
     """A worker request (Order) in progress. It also serves as the Report that receives the workflow's progress.
 
-    status: the exit status to use if the workflow returns normally.
+    status:     the exit status to use if the workflow returns normally.
+    socket:     the path of the daemon's socket.
+    credential: the session ticket or API token of the page's user. Every connection to the daemon must present it.
     """
 
     def __init__(self, order: Order) -> None:
         self.order = order
         self.dry_run = order.dry_run
         self.status = 0
+        self.socket = os.environ.get("CLUSTERD_SOCKET", DEFAULT_SOCKET)
+        self.credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
         self._output = sys.stdout
         self._room = MAX_OUTPUT
 
     @cached_property
     def client(self) -> Client:
         """A client with the rights of the page's user."""
-        path, credential = os.environ.get("CLUSTERD_SOCKET", DEFAULT_SOCKET), os.environ.get("CLUSTERD_CREDENTIAL", "")
-        return Client(path, name="clusterctl", credential=credential, origin=find_origin())
+        return self.connect()
+
+    def connect(self) -> Client:
+        """Return a further client with the rights of the page's user, which the caller must close."""
+        return Client(self.socket, name="clusterctl", credential=self.credential, origin=find_origin())
 
     # -- values ----------------------------------------------------------------------------------------------
 
@@ -63,6 +70,9 @@ class Job:
             return parse(text)
         except ValueError as error:
             raise UsageError(f"{name}: invalid value {text!r}: {error}") from None
+
+    def parse_optional(self, name: str, parse: Callable[[str], _T]) -> _T | None:
+        return self.parse(name, parse) if self.has(name) else None
 
     def number(self, name: str, low: int, high: int) -> int:
         """Return a whole number from `low` to `high`. Raises UsageError."""
@@ -134,7 +144,7 @@ class Job:
             with explain_errors():
                 self._send({"result": workflow(self) or {}})
         except ClientError as error:
-            error.hint = ". ".join(filter(None, (self._find_hint(error), *getattr(error, "__notes__", ()))))
+            error.hint = self.hint_for(error)
             self._send_line("error", error.summary + (f" ({error.hint})" if error.hint else ""))
             self._send({"error": error.as_dict()})
             return error.exit_status
@@ -143,13 +153,10 @@ class Job:
             return _INTERRUPTED
         return self.status
 
-    def _find_hint(self, error: ClientError) -> str:
+    def hint_for(self, error: ClientError) -> str:
+        """Return a hint with the next step after an error, followed by the error's notes."""
+        hint = error.hint
         if isinstance(error, NoQuorum) and error.has_usual_hint:
-            with suppress(ClientError):
-                return f"nothing was changed; {regain_quorum(self.client.status())}"
-        return error.hint
-
-
-def run_order(workflow: Callable[[Job], Mapping[str, Any] | None]) -> NoReturn:
-    """Read an order from standard input, pass it to `workflow`, and exit without waiting for threads that hang."""
-    os._exit(Job(Order(**json.loads(sys.stdin.readline()))).run(workflow))
+            with suppress(ClientError), self.connect() as client:
+                hint = f"nothing was changed; {regain_quorum(client.status())}"
+        return ". ".join(filter(None, (hint, *getattr(error, "__notes__", ()))))

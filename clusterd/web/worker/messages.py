@@ -7,7 +7,7 @@ The worker reads one Order from standard input, so no secret appears in its argu
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, NamedTuple
 
@@ -24,7 +24,6 @@ class Order:
     values:       the command's arguments and options by name, such as `NODE` and `--priority`. They are unchecked.
     secret:       a password or a token.
     operation_id: makes it safe to repeat a change whose outcome is unknown.
-    words:        the whole command line, used if the workflow is not in WORKFLOWS (clusterd/cli/for_pages.py).
     """
 
     workflow: str
@@ -32,7 +31,6 @@ class Order:
     secret: str = field(default="", repr=False)
     dry_run: bool = False
     operation_id: str = ""
-    words: Sequence[str] = ()
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self)).encode() + b"\n"

@@ -1,6 +1,6 @@
 """Calls the workflows of clusterd/admin/ with the values of a dialog, and reports a summary.
 
-Each function imports its workflow when it runs, because the web service also reads this table.
+Each function imports its workflow when it runs, so that a worker starts quickly.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from clusterd.admin import names
 from clusterd.client import UsageError
+from clusterd.host import extensions
 
 if TYPE_CHECKING:
     from clusterd.admin.report import Changes
@@ -24,6 +25,15 @@ WORKFLOWS: dict[str, Callable[[Job], Result]] = {}
 _MAX_REVISION = 2**63 - 1
 
 
+def run_workflow(job: Job) -> Result:
+    """Run the function for a job's command, which may belong to another package (clusterd/host/extensions.py)."""
+    command = job.order.workflow
+    table = (
+        WORKFLOWS if command in WORKFLOWS else extensions.load(extensions.entry_points("workflows")[command.split()[0]])
+    )
+    return table[command](job)
+
+
 def _workflow(*commands: str) -> Callable[[Callable[[Job], Result]], None]:
     """Add a function to WORKFLOWS, for each of these commands."""
     return lambda function: WORKFLOWS.update(dict.fromkeys(commands, function))
@@ -34,7 +44,7 @@ def _summarize(job: Job, result: Result, summary: str) -> Result:
     return result
 
 
-# --- this host, for the setup page -----------------------------------------------------------------------------------
+# --- this host -------------------------------------------------------------------------------------------------------
 
 
 @_workflow("create", "join")
@@ -42,6 +52,13 @@ def _set_up_host(job: Job) -> Result:
     from clusterd.web.worker.new_host import set_up_host
 
     return set_up_host(job)
+
+
+@_workflow("doctor")
+def _examine(job: Job) -> Result:
+    from clusterd.web.worker.doctor import examine_node
+
+    return examine_node(job)
 
 
 # --- nodes, links and settings ---------------------------------------------------------------------------------------

@@ -42,7 +42,7 @@ async def test_a_dialog_matches_its_command(node: ServedNode, name: str):
             assert (field.type == "checkbox") == (not options[field.name].metavar), field.name
         else:
             assert (arguments[field.name].nargs == -1) == (field.type == "words"), field.name
-    assert dialog.previews == ("--dry-run" in options) and dialog.confirms == ("--yes" in options)
+    assert dialog.previews == ("--dry-run" in options)
     assert dialog.repeatable == ("--id" in options)
 
 

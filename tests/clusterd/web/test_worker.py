@@ -12,7 +12,7 @@ from clusterd.web import dialogs
 from clusterd.web.commands import Command
 from clusterd.web.worker.job import Job
 from clusterd.web.worker.messages import Line, Order
-from clusterd.web.worker.workflows import WORKFLOWS
+from clusterd.web.worker.workflows import WORKFLOWS, run_workflow
 from tests.clusterd.conftest import ServedNode
 
 Run = Callable[[Order], Command]
@@ -26,7 +26,7 @@ def run(node: ServedNode, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
     def run_order(order: Order) -> Command:
         command, job = Command("anna", "", {}), Job(order)
         with job.client:
-            command.status = job.run(WORKFLOWS[order.workflow])
+            command.status = job.run(run_workflow)
         for line in capsys.readouterr().out.splitlines():
             command.receive(line.encode())
         return command
@@ -63,6 +63,9 @@ def test_a_preview_describes_the_change(run: Run, order: Order, text: str):
     [
         Order("link remove", {"K": "8"}),
         Order("link remove"),
+        Order("guest create", {"--memory": "1"}),
+        Order("guest create", {"--disk": "local"}),
+        Order("guest migrate", {"ID": "100", "NODE": "n2", "--max-pause": "nan"}),
         Order("link set", {"K": "0", "NODE=ADDR": "n1"}),
         Order("config set", {"KEY": "totem.config_version", "VALUE": "9"}),
         Order("user remove", {"NAME": "../../corosync.conf"}),

@@ -1,0 +1,36 @@
+"""Formats the results of the guests' workflows as text, for both the command line and the web interface."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterd.text import format_ids
+
+if TYPE_CHECKING:
+    from guests.admin.move import Drained, Takeover
+    from guests.admin.standby import Protected
+
+
+def describe_start(command: str) -> str:
+    """Suggest the command line that starts a guest."""
+    return f"To start it, run: {command}"
+
+
+def describe_takeover(takeover: Takeover, start_command: str) -> str:
+    """Describe how a guest starts on the node that has taken it."""
+    return "It is protected, so it starts by itself." if takeover.protected else describe_start(start_command)
+
+
+def describe_remaining(result: Drained) -> str:
+    """Name the guests that stay on a drained node. Return "" if all have moved."""
+    left = [guest["id"] for guest in result["guests"] if guest["error"]]
+    return f"{len(left)} of {len(result['guests'])} guests stay on {result['node']}: {format_ids(left)}" if left else ""
+
+
+def describe_protection(result: Protected, owner: str) -> list[str]:
+    """Describe what happens to a protected guest without quorum, and if its node `owner` fails."""
+    after, nodes = f"{result['restart_after_s']:g} s", " or ".join(result["nodes"])
+    offer = f"offers its copy after {after}, and waits for `clusterctl guest take`"
+    killed = f"Without quorum, it is paused, and killed after {result['patience_s']} s."
+    restarted = f"If {owner} fails, {nodes} {offer if result['asks'] else f'restarts it after {after}'}."
+    return [killed, restarted]

@@ -1,0 +1,53 @@
+"""The worker runs the guests' dialogs with the rights of the page's user, and loses no data without consent."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from clusterd.web.worker.job import Job
+from clusterd.web.worker.messages import Order
+from clusterd.web.worker.workflows import run_workflow
+from guests.admin.session import Session
+from guests.web.dialogs import DIALOGS
+from guests.web.workflows import WORKFLOWS
+from tests.clusterd.conftest import ServedNode, serve  # noqa: F401
+from tests.clusterd.web.browser import FakeUsers
+
+
+@pytest.fixture(autouse=True)
+def _serve_node(serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
+    monkeypatch.setenv("CLUSTERD_SOCKET", serve(users=FakeUsers()).path)
+
+
+def test_every_dialog_has_a_workflow() -> None:
+    assert {name.replace("-", " ") for name in DIALOGS} == WORKFLOWS.keys()
+
+
+def test_a_viewer_cannot_create_a_guest(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setenv("CLUSTERD_CREDENTIAL", "anna:0:signed")
+    assert Job(Order("guest create")).run(run_workflow) == 8
+    assert "anna" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("consent", "status", "confirmed"), [({}, 2, [None]), ({"--use-copy": "on"}, 0, [None, 7])])
+def test_a_copy_is_only_used_with_consent(
+    monkeypatch: pytest.MonkeyPatch, consent: dict[str, str], status: int, confirmed: list[int | None]
+) -> None:
+    asked = []
+
+    async def read_guest(*_: object) -> SimpleNamespace:
+        return SimpleNamespace(node="n2")
+
+    async def ask(*_: object, **arguments: Any) -> dict[str, Any]:
+        asked.append(arguments["confirmed"])
+        return {"confirm": 7, "fenced": True, "copy_time": time.time() - 60, "protected": True}
+
+    monkeypatch.setattr(Session, "read_guest", read_guest)
+    monkeypatch.setattr(Session, "ask", ask)
+    order = Order("guest take", {"ID": "100", "--from": "n2", "--to": "n1", **consent})
+    assert (Job(order).run(run_workflow), asked) == (status, confirmed)
