@@ -66,7 +66,7 @@ COMMANDS: dict[str, str | Group] = {
         {
             "list": ".status.status:nodes",
             "invite": ".cluster.invite:invite",
-            "remove": ".cluster.leave:remove",
+            "remove": ".cluster.remove:remove",
             "rename": ".config.nodes:rename",
             "set": ".config.nodes:set_",
             "restart": ".cluster.restart:restart",
