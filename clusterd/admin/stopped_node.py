@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from cfs.io.generations import StoreBusy
 from clusterd.admin.importing import programs, progress
@@ -20,6 +20,22 @@ from clusterd.state.config_files import NodeFiles
 from clusterd.state.damage import Damage
 from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import node_paths
+
+
+class DamagedFile(TypedDict):
+    """A file that keeps the daemon from starting. may_be_missing: the state that its repair loses, if any."""
+
+    file: str
+    problem: str
+    may_be_missing: str | None
+
+
+class Repair(TypedDict):
+    """The result of repairing a stopped node. A dry run has `needed` instead of `steps`."""
+
+    needed: NotRequired[bool]
+    damaged: list[DamagedFile]
+    steps: NotRequired[list[str]]
 
 
 class StoppedNode:
@@ -84,12 +100,12 @@ class StoppedNode:
         hint = f"check the disk of {self.files.state} and the kernel log; once it responds, run `clusterctl start`"
         return Conflict(f"clusterd (pid {pid}) waits for a disk", hint)
 
-    def repair(self, found: list[Damage], *, dry_run: bool, report: Report) -> dict[str, Any]:
+    def repair(self, found: list[Damage], *, dry_run: bool, report: Report) -> Repair:
         """Replace the damaged files, and start the daemon. The caller must have confirmed any loss.
 
         Raises Failed if a file cannot be replaced, Conflict if the daemon runs, Denied and OSError.
         """
-        rows = [{"file": str(one.path), "problem": one.text, "may_be_missing": one.loss or None} for one in found]
+        rows = [DamagedFile(file=str(one.path), problem=one.text, may_be_missing=one.loss or None) for one in found]
         if dry_run:
             return {"needed": True, "damaged": rows}
         check_repairable(found)

@@ -7,11 +7,11 @@ import time
 from collections.abc import Iterable, Iterator, Sized
 from typing import TYPE_CHECKING
 
-from clusterd.admin.recovery import find_obstacle
 from clusterd.text import join_names, plural, printable
 
 if TYPE_CHECKING:
     from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery
+    from clusterd.state.damage import Damage
 
 _WIDTH = 79
 _NOTHING = "There is nothing to recover: a majority of the nodes is online and synced."
@@ -54,6 +54,15 @@ def describe_situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
         )
     if dry_run:
         yield f"\nTo recover without confirmation, run: clusterctl recover --yes {seen['revision']}"
+
+
+def find_obstacle(plan: Recovery) -> str:
+    """Return the reason why this node cannot run the recovery now, or ""."""
+    if alive := [missing["name"] for missing in plan["missing"] if missing["answers"]]:
+        verb, pronoun = ("responds", "it") if len(alive) == 1 else ("respond", "them")
+        names = join_names(alive, limit=len(alive))
+        return f"{names} still {verb} on the network: switch {pronoun} off, or reconnect {pronoun}"
+    return plan["refused"] or ""
 
 
 def _missing(missing: Missing) -> str:
@@ -169,6 +178,15 @@ def describe_result(answer: Recovered) -> Iterator[str]:
         yield "The cluster has been recovered. Add new nodes before another one fails."
     else:
         yield "The cluster has been recovered."
+
+
+def describe_damage(one: Damage) -> str:
+    """Describe a file that keeps the daemon from starting, and what its repair would lose."""
+    if one.content is None:
+        return printable(f"{one.text}: {one.hint()}")
+    if one.loss:
+        return f"{printable(one.text)}.\n  May be missing: {one.loss}."
+    return printable(f"{one.text}. It can be {f'restored from {one.source}' if one.source else 'replaced'}.")
 
 
 def _names(nodes: Iterable[Missing]) -> str:
