@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NotRequired, TypedDict
 
 from clusterd.admin.report import Changes
@@ -12,7 +12,7 @@ from clusterd.auth import audit, totp, web_users
 from clusterd.auth.credentials import Role
 from clusterd.auth.password import matches
 from clusterd.auth.web_users import ADMIN, ApiToken, token_path, user_file, user_path, user_role
-from clusterd.client import Client, Conflict, NotFound, UsageError
+from clusterd.client import Client, Conflict, Denied, NotFound, UsageError
 from clusterd.paths import API_TOKENS, WEB_USERS
 
 _CHANGE_ADMIN = "run `clusterctl password` to change it"
@@ -124,12 +124,11 @@ def remove_user(client: Client, name: str, *, dry_run: bool) -> Changes:
 
 
 def enable_totp(
-    client: Client, name: str, verify: Callable[[totp.Factor, str], totp.Factor], *, dry_run: bool
+    client: Client, name: str, read_codes: Callable[[totp.Factor, str], Iterable[str]], *, dry_run: bool
 ) -> UserChange:
-    """Give a user a TOTP second factor, unless the user already has one. Raises NotFound.
+    """Give a user a TOTP second factor, unless the user already has one. Raises NotFound and Denied.
 
-    verify: shows the new factor and its URI, checks a code from the authenticator app, and returns the factor with that
-            code marked as used.
+    read_codes: shows the new factor and its URI, and yields codes from the authenticator app until one is correct.
     """
     file, revision = _read_user(client, name)
     if totp.read_factor(file) is not None:
@@ -138,10 +137,18 @@ def enable_totp(
         changed = [f"{name} would get a second factor"]
     else:
         factor = totp.new_factor()
-        factor = verify(factor, factor.format_uri(name, client.status()["cluster"]["name"]))
+        factor = _verify(factor, read_codes(factor, factor.format_uri(name, client.status()["cluster"]["name"])))
         client.cas(user_path(name), totp.with_factor(file, factor), revision)
         changed = [f"{name} now needs a code to log in{' or to add a host' * (name == ADMIN)}"]
     return {"user": name, "totp": True, "changed": changed, "dry_run": dry_run}
+
+
+def _verify(factor: totp.Factor, codes: Iterable[str]) -> totp.Factor:
+    """Return `factor` with the first correct code marked as used. Raises Denied if all codes are wrong."""
+    for code in codes:
+        if (step := factor.find_step(code, time.time())) is not None:
+            return factor._replace(step=step)
+    raise Denied("the code is wrong; nothing was changed", "compare the clocks of the device and this node")
 
 
 def reset_totp(client: Client, name: str, *, dry_run: bool) -> UserChange:

@@ -8,11 +8,12 @@ from clusterd.client import Client
 from clusterd.control.codes import ARBITER
 from clusterd.host.local_arbiter import ask
 from clusterd.lab.layout import Lab
-from clusterd.lab.waiting import Progress
+from clusterd.lab.waiting import Progress, wait_until_complete
 
 
-def set_up_arbiter(lab: Lab, progress: Progress) -> None:
-    """Let the lab's arbiter vote for its cluster, unless it already does."""
+def set_up_arbiter(lab: Lab, deadline: float, progress: Progress) -> None:
+    """Wait for all nodes until `deadline`, then let the lab's arbiter vote for them, unless it already does."""
+    wait_until_complete(lab, deadline, progress)
     with Client(lab.socket(1), name="lab") as client:
         if client.qdevice()["qdevice"] is not None:
             return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-import time
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +16,7 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.steps import is_interactive, read_code
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, one_of
-from clusterd.client import Denied, UsageError
+from clusterd.client import UsageError
 
 if TYPE_CHECKING:
     from clusterd.admin.report import Changes
@@ -109,7 +109,7 @@ def enable_totp(ui: Terminal, name: str, dry_run: bool) -> None:
     from clusterd.admin import accounts
 
     with ui.client() as client:
-        result = accounts.enable_totp(client, name, partial(_verify, ui), dry_run=dry_run)
+        result = accounts.enable_totp(client, name, partial(_read_codes, ui), dry_run=dry_run)
     replace = f"to replace it, first run `clusterctl user reset-totp {name}`"
     print_change(ui, result, f"{name} already has a second factor; nothing was changed; {replace}")
 
@@ -165,11 +165,8 @@ def _format_qr(text: str) -> str:
     return out.getvalue().rstrip("\n")
 
 
-def _verify(ui: Terminal, factor: Factor, uri: str) -> Factor:
-    """Print the key for the authenticator app, and ask for a code. Return `factor` with that code marked as used.
-
-    Raises Denied if the code is wrong, and UsageError if no code can be read.
-    """
+def _read_codes(ui: Terminal, factor: Factor, uri: str) -> Iterator[str]:
+    """Print the key for the authenticator app, and yield a code for each try. Raises UsageError if none can be read."""
     out = sys.stderr if ui.json else sys.stdout  # with --json, standard output is reserved for the result
     if out.isatty():
         out.write(f"Scan this with an authenticator app:\n\n{_format_qr(uri)}\n\n")
@@ -182,8 +179,6 @@ def _verify(ui: Terminal, factor: Factor, uri: str) -> Factor:
             if not left:
                 raise
             code = ""
-        if (step := factor.find_step(code, time.time())) is not None:
-            return factor._replace(step=step)
+        yield code
         if left:
             sys.stderr.write("The code is wrong. Try again.\n")
-    raise Denied("the code is wrong; nothing was changed", "compare the clocks of the device and this node")

@@ -92,12 +92,12 @@ def up(
             arbiter,
             services,
         )
-        if lab.arbiter or not no_wait:
-            waiting.wait_until_complete(lab, deadline, progress)
         if lab.arbiter:
             from clusterd.admin.lab_arbiter import set_up_arbiter
 
-            set_up_arbiter(lab, progress)
+            set_up_arbiter(lab, deadline, progress)
+        elif not no_wait:
+            waiting.wait_until_complete(lab, deadline, progress)
     except ClientError as error:
         _print_log(ui, error)
         raise
