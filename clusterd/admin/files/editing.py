@@ -88,9 +88,10 @@ def save_file(
             seen = theirs
         else:
             copy.kept = False
-            return {**written, "changed": True}
+            saved: Saved = {**written, "changed": True}
+            return saved
     copy.kept = False
-    return {"path": seen.path, "revision": seen.revision, "size": len(seen.data), "durable_on": None, "changed": False}
+    return Unchanged(path=seen.path, revision=seen.revision, size=len(seen.data), durable_on=None, changed=False)
 
 
 def _read(client: Client, path: str) -> Version:

@@ -41,11 +41,11 @@ def edit(ui: Terminal, path: str, timeout: float) -> None:
             client.close()  # no connection is needed while the user edits
             copy.edit()
             result = save_file(client, copy, seen, partial(_resolve_conflict, client, copy), timeout)
-    if result["changed"]:
-        ui.print_answer(result, lambda: written_line(result))
+    if result["changed"] is True:
+        text = written_line(result)
     else:
-        outcome = "unchanged" if result["revision"] else "empty, not created"
-        ui.print_answer(result, lambda: f"{printable(result['path'])}  {outcome}")
+        text = f"{printable(result['path'])}  {'unchanged' if result['revision'] else 'empty, not created'}"
+    ui.print_answer(result, lambda: text)
 
 
 def _resolve_conflict(client: Client, copy: PrivateCopy, clash: Clash) -> None:
