@@ -78,6 +78,7 @@ def test_a_guest_runs_on_while_its_service_and_its_daemon_restart(site: Site) ->
 
 def test_without_quorum_guests_run_on_and_nothing_starts_or_moves(site: Site) -> None:
     running, stopped = site.start_guest(), site.add_guest()
+    site.run("status", stopped, node=1)  # its file was written on n3, and must reach n1 before the cut
     site.cluster.cut("1", "2,3")
     site.cluster.wait_ring(1)
     site.attempt("start", stopped, node=1).fails(4)
