@@ -67,7 +67,6 @@ def check_own_units(findings: Findings) -> None:
 
 def try_directory(findings: Findings, directory: Path, needed: int = _SMALL_FILES) -> bool:
     """Write a file in a directory, and return True if that works and `needed` bytes are free."""
-    before = len(findings.problems)
     with findings.attempt(), scratch_directory(directory) as scratch:
         if (free := shutil.disk_usage(scratch).free) < needed:
             text = f"{scratch.parent} has {free >> 20} MiB of free space, but {needed >> 20} MiB are needed"
@@ -75,7 +74,8 @@ def try_directory(findings: Findings, directory: Path, needed: int = _SMALL_FILE
         with (scratch / "file").open("wb", buffering=0) as file:
             file.write(bytes(4096))
             os.fsync(file)
-    return len(findings.problems) == before
+        return True
+    return False
 
 
 @contextlib.contextmanager
