@@ -146,13 +146,13 @@ def _describe(failed: dict[str, list[str]], nodes: int) -> str:
     """Format the connection failures to follow "cannot be reached from", as in `any node: connection refused`.
 
     failed: reason -> the names of the nodes that failed for this reason.
-    nodes:  the total number of nodes. Unless all fail alike, the result is like `every node: hp2: connection refused`.
+    nodes:  the total number of nodes. Unless all fail alike, the result is like `hp2: connection refused`.
     """
     reasons = {reason[:1].lower() + reason[1:]: names for reason, names in failed.items()}
     first, names = next(iter(reasons.items()))
     if len(names) == nodes:
         return f"any node: {first}"
-    return "every node: " + "; ".join(f"{join_names(names)}: {reason}" for reason, names in reasons.items())
+    return "; from ".join(f"{join_names(names)}: {reason}" for reason, names in reasons.items())
 
 
 def is_far(round_trip: float) -> bool:

@@ -151,7 +151,7 @@ def test_a_failed_setup_changes_nothing(site: ArbiterSite) -> None:
     site.two.run_line("ip route add prohibit 10.100.0.4/32")
     token = site.invite()
     refused = site.one.ctl("qdevice", "setup", site.pi.address(), "--token-file", "-", stdin=token, check=False)
-    assert refused.returncode == 1 and "cannot be reached from every node: hp2: " in refused.stderr
+    assert refused.returncode == 1 and "cannot be reached from hp2: " in refused.stderr
     assert site.status()["qdevice"] is None
     site.two.run_line("ip route del prohibit 10.100.0.4/32")
     site.two.power_off()
@@ -166,7 +166,7 @@ def test_a_failed_setup_changes_nothing(site: ArbiterSite) -> None:
 def test_a_restored_copy_takes_the_arbiter_only_when_told_to(site: ArbiterSite, tmp_path: Path) -> None:
     """A drill leaves the original alone, even with a token. After the original's end, the printed commands work."""
     site.set_up()
-    backup, copy, setup = str(tmp_path / "backup"), site.three, ("qdevice", "setup", site.pi.address())
+    backup, copy, setup = str(tmp_path / "backup"), site.three, ("arbiter", "setup", site.pi.address())
     site.one.ctl("backup", backup, "--passphrase-file", "-", stdin="three words here")
     restored = copy.ctl("restore", backup, "--passphrase-file", "-", "--as", "hp1", "--yes", stdin="three words here")
     assert copy.ctl(*setup, check=False).returncode == 2

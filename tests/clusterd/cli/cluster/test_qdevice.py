@@ -336,7 +336,7 @@ def test_problems_are_found_first(ctl: Ctl, arbiter: ServedNode, monkeypatch: py
     ("failed", "message"),
     [
         ({"n1": "Connection refused", "n2": "Connection refused", "n3": "Connection refused"}, "any node: connection"),
-        ({"n2": "no answer", "n3": "no answer"}, "every node: n2 and n3: no answer ("),
+        ({"n2": "no answer", "n3": "no answer"}, "n2 and n3: no answer ("),
         ({"n1": OWN_ADDRESS}, "10.0.0.9 belongs to n1, and an arbiter on a node fails together with it"),
         ({"n1": UNKNOWN_NAME, "n2": UNKNOWN_NAME, "n3": UNKNOWN_NAME}, "any node: the name cannot be resolved (use"),
     ],
