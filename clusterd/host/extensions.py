@@ -44,7 +44,8 @@ class ProblemSource(NamedTuple):
 
 def entry_points(group: str) -> dict[str, str]:
     """Return the name and the reference, `module` or `module:attribute`, of each entry point in `clusterd.GROUP`."""
-    found = {one.name: one.value for one in reversed(_read_all().select(group=_PREFIX + group)) if _is_installed(one)}
+    listed = list(_read_all().select(group=_PREFIX + group))  # since Python 3.12, `reversed` fails on the selection
+    found = {one.name: one.value for one in reversed(listed) if _is_installed(one)}
     return dict(sorted(found.items()))
 
 
