@@ -91,7 +91,7 @@ class Registry:
         return token, now + ttl
 
     async def enroll(self, cluster: str, request: bytes, token: str) -> bytes:
-        """Enroll a cluster's first key and return its certificate. On ClientError, the token stays valid."""
+        """Enroll a cluster's first key and return its certificate. A refused request does not use up the token."""
         async with self._changing:
             self._check_token(token)
             certificate = await self._enroll(cluster, request)
